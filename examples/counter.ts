@@ -5,7 +5,7 @@
  * (raft/README.md, "What the shell must do"). It never compacts its log, so there is nothing to
  * fetch and no snapshot to send.
  *
- *     node dist/examples/counter.js
+ *     node examples/counter.ts
  */
 import {
   createEffects,

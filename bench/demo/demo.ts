@@ -40,7 +40,7 @@ import { report } from './report.ts';
 const DEFAULT_FILES = 5000;
 const DEFAULT_COMMANDS = 100;
 
-const HELP = `make demo, or node dist/bench/demo/demo.js [flags]
+const HELP = `make demo, or node bench/demo/demo.ts [flags]
   --files N     hash N of the files under node_modules (default ${DEFAULT_FILES})
   --commands N  also hash N of them with ${HASH_COMMAND[0]} (default ${DEFAULT_COMMANDS})
   --seed N      order of the work (default 1)
@@ -146,7 +146,7 @@ class Demo {
       plainText: 'the demo shows the cluster of quorate dev',
       workers: ['node-1', 'node-2', 'node-3', 'node-4'],
       directory: this.#directory,
-      workerArgs: ['--handlers', join(import.meta.dirname, 'handlers.js'), '--slots', '32'],
+      workerArgs: ['--handlers', join(import.meta.dirname, 'handlers.ts'), '--slots', '32'],
       env: { QUORATE_DEMO_JOURNAL: this.#journal },
     });
     this.#cluster = cluster;

@@ -5,4 +5,4 @@
 import { Worker as Thread, type WorkerOptions } from 'node:worker_threads';
 
 export const startAgeThread = (options: WorkerOptions): Thread =>
-  new Thread(new URL('./age-thread.js', import.meta.url), options);
+  new Thread(new URL('./age-thread.ts', import.meta.url), options);

@@ -5,4 +5,4 @@
 import { Worker as Thread, type WorkerOptions } from 'node:worker_threads';
 
 export const startS3Thread = (options: WorkerOptions): Thread =>
-  new Thread(new URL('./s3-thread.js', import.meta.url), options);
+  new Thread(new URL('./s3-thread.ts', import.meta.url), options);

@@ -8,6 +8,7 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { object } from '../model/options/types.ts';
 import { PREVIEW_NOTICE } from '../model/stability.ts';
+import { DECLARATIONS } from './declarations.ts';
 
 /** A JSON Schema, as far as it is read here. */
 interface Described {
@@ -33,12 +34,6 @@ const NEXT_IN_UNION = /^ *\}>, Type\.TObject<\{$/;
 const INDENT = 4;
 
 /**
- * Matches the docstrings that an earlier build has added. They are on the same line as their
- * member, where the compiler never puts a docstring.
- */
-const ADDED = /^( +)\/\*\* .* \*\/ (?=\w)/gm;
-
-/**
  * Matches a member that has been marked as internal, from its own one-line docstring if it has one,
  * to the semicolon on the member's level of indentation.
  */
@@ -58,7 +53,7 @@ function toDocstring(schema: Described = {}): string | undefined {
 function annotate(declarations: string, schemaOf: (name: string) => Described | undefined): string {
   /** For each level of indentation: the current object's schema, then the rest of its union. */
   const levels: Described[][] = [];
-  const lines = declarations.replace(ADDED, '$1').split('\n');
+  const lines = declarations.split('\n');
 
   const annotated = lines.map((line, index) => {
     const level = line.search(/\S|$/) / INDENT;
@@ -84,14 +79,10 @@ function annotate(declarations: string, schemaOf: (name: string) => Described | 
 }
 
 export async function addDocstrings(root: string): Promise<void> {
-  for (const folder of [
-    'dist/src/protocol/schemas',
-    'dist/src/protocol/backups',
-    'dist/src/model/options',
-  ]) {
-    for (const file of readdirSync(join(root, folder)).filter((name) => name.endsWith('.d.ts'))) {
-      const path = join(root, folder, file);
-      const exported = await import(pathToFileURL(path.replace(/\.d\.ts$/, '.js')).href);
+  for (const folder of ['src/protocol/schemas', 'src/protocol/backups', 'src/model/options']) {
+    for (const file of readdirSync(join(root, folder)).filter((name) => name.endsWith('.ts'))) {
+      const path = join(root, DECLARATIONS, folder, file.replace(/\.ts$/, '.d.ts'));
+      const exported = await import(pathToFileURL(join(root, folder, file)).href);
       // By convention, `*_ROWS` is a table of options, and `*Fields` has the properties that
       // several schemas share. Any other export is taken as a schema.
       const schemaOf = (name: string): Described | undefined => {

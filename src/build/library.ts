@@ -1,5 +1,5 @@
 /**
- * Builds what is published from the compiled files: dist/lib, which applications import and the
+ * Builds what is published from the sources: dist/lib, which applications import and the
  * command in dist/bin shares, and dist/types (docs/decisions/code.md#bundles).
  *
  * The bundles get built-in modules from `process.getBuiltinModule`, which works in applications'
@@ -27,7 +27,8 @@ import { THREAD_CHUNKS_FILE } from '../agent/preload-bundle.ts';
 import { packageName, packageRoot } from '../shared/package.ts';
 import { readPythonFiles, THREADS } from '../worker/shared/assets.ts';
 import { nameChunk } from './chunk-names.ts';
-import { copyDeclarations } from './declarations.ts';
+import { buildDashboard } from './dashboard.ts';
+import { copyDeclarations, toJavaScript } from './declarations.ts';
 import { addDocstrings } from './docstrings.ts';
 import { formatNotices, listShippedPackages, SBOM_FILE, toSbom } from './packages.ts';
 import { createWheel, readPythonProject } from './wheel.ts';
@@ -40,44 +41,51 @@ const INSTALLED = Object.keys({ ...dependencies, ...peerDependencies });
 
 /** The modules that applications can import, such as `quorate-cluster/client`. */
 const ENTRIES: Record<string, string> = {
-  index: 'src/index.js',
-  client: 'src/client/index.js',
-  worker: 'src/worker/index.js',
-  agent: 'src/agent/index.js',
-  testing: 'src/testing/index.js',
-  opentelemetry: 'src/opentelemetry/index.js',
-  raft: 'raft/index.js',
+  index: 'src/index.ts',
+  client: 'src/client/index.ts',
+  worker: 'src/worker/index.ts',
+  agent: 'src/agent/index.ts',
+  testing: 'src/testing/index.ts',
+  opentelemetry: 'src/opentelemetry/index.ts',
+  raft: 'raft/index.ts',
 };
 /** The entry points that only Quorate itself loads, by their file names. */
 const PROGRAMS = {
-  command: 'src/cli/main.js',
-  'manager-thread': 'src/agent/manager-thread.js',
-  'cache-chunks': 'src/testing/cache-chunks.js',
+  command: 'src/cli/main.ts',
+  'manager-thread': 'src/agent/manager-thread.ts',
+  'cache-chunks': 'src/testing/cache-chunks.ts',
   // A separate file, because V8 needs longer for this module's patterns than for a whole command.
-  'wide-text': 'src/cli/lib/text/wide-text.js',
+  'wide-text': 'src/cli/lib/text/wide-text.ts',
 };
+/** The handlers and the server of `quorate dev`, which other processes load by their paths. */
+const SAMPLE_MODULES = [
+  'src/cli/lib/sample-handlers.ts',
+  'src/cli/lib/demo/broken-worker.ts',
+  'src/cli/lib/demo/healthy-worker.ts',
+  'src/cli/lib/demo/server.ts',
+];
 /** The Perl programs that a worker runs. */
 const SCRIPTS = readdirSync('src/worker', { recursive: true, encoding: 'utf8' }).filter((path) =>
   path.endsWith('.pl'),
 );
-const AGE_THREAD = 'backups/age-thread.js';
-const S3_THREAD = 'backups/s3-thread.js';
+const AGE_THREAD = 'backups/age-thread.ts';
+const S3_THREAD = 'backups/s3-thread.ts';
 /** Each thread of a worker is a JSON string, which an application's bundler takes along. */
-const toAssetFile = (path: string): string => `${basename(path)}.json`;
+const toAssetFile = (path: string): string => `${toJavaScript(basename(path))}.json`;
 /**
  * A manager may first need a thread for backups long after an upgrade has replaced its package. So
  * the code of each such thread is a chunk, which has the release in its name, and which
  * `keepChunks` keeps in memory.
  */
-const toChunkFile = (path: string): string => `${basename(path, '.js')}.${version}.cjs`;
+const toChunkFile = (path: string): string => `${basename(path, '.ts')}.${version}.cjs`;
 
-/** The members of two object literals, for the code that replaces assets.js. */
+/** The members of two object literals, for the code that replaces assets.ts. */
 const THREAD_LOADERS = THREADS.map((path) => `'${path}': () => require('./${toAssetFile(path)}')`);
 const SCRIPT_TEXTS = SCRIPTS.map(
   (path) => `'${path}': ${JSON.stringify(read(`src/worker/${path}`))}`,
 );
 
-const TABLE_MODULE = 'dist/src/cli/lib/text/table.js';
+const TABLE_MODULE = 'src/cli/lib/text/table.ts';
 const COMMANDER_MODULE = 'node_modules/commander/lib/command.js';
 const ABSENT = 'throw new Error("not part of this build");';
 const ABSENT_FUNCTION = `module.exports = () => { ${ABSENT} };`;
@@ -99,21 +107,23 @@ const REPLACED: Record<string, string> = {
   // This module makes its own `require` to load wide-text lazily. The bundle already has `require`.
   [TABLE_MODULE]: read(TABLE_MODULE)
     .replace(/^const require = .*$/m, '')
-    .replace('./wide-text.js', './wide-text.cjs'),
-  'dist/src/shared/package.js': `
-    import { dirname } from 'node:path';
+    .replace('./wide-text.ts', './wide-text.cjs'),
+  'src/shared/package.ts': `
+    import { dirname, join } from 'node:path';
     export const packageRoot = () => dirname(dirname(__dirname));
+    export const commandPath = () => join(packageRoot(), 'dist/bin/quorate.js');
+    export const locateModule = (path) => join(packageRoot(), 'dist', path.replace(/ts$/, 'js'));
     export const packageName = () => '${packageName()}';
     export const packageVersion = () => '${version}';`,
-  'dist/src/backups/start-age-thread.js': `
+  'src/backups/start-age-thread.ts': `
     import { Worker } from 'node:worker_threads';
     export const startAgeThread = (options) =>
       new Worker(require('./${toChunkFile(AGE_THREAD)}'), { ...options, eval: true });`,
-  'dist/src/backups/start-s3-thread.js': `
+  'src/backups/start-s3-thread.ts': `
     import { Worker } from 'node:worker_threads';
     export const startS3Thread = (options) =>
       new Worker(require('./${toChunkFile(S3_THREAD)}'), { ...options, eval: true });`,
-  'dist/src/worker/shared/assets.js': `
+  'src/worker/shared/assets.ts': `
     import { Worker } from 'node:worker_threads';
     const assets = {${THREAD_LOADERS.join(',')}};
     // With \`eval\`, Node.js skips the modules of --import. Handlers may need those, as for TypeScript.
@@ -162,8 +172,8 @@ function neverCalled() {
 /** This cannot be an import, because the bundler would load all chunks before it runs. */
 const START_CACHING = "const stopCaching = require('./cache-chunks.cjs').cacheChunksOf(module);";
 
-/** The inputs of all bundles, beginning with the dashboard's. `bundle` adds to this list. */
-const bundledFiles = Object.keys(JSON.parse(read('dist/.dashboard-meta.json')).inputs);
+/** The inputs of all bundles, which tell whose licences the package must carry. */
+const bundledFiles: string[] = [];
 
 async function bundle(options: BuildOptions): Promise<OutputChunk[]> {
   const { output } = await build({
@@ -199,28 +209,25 @@ async function bundle(options: BuildOptions): Promise<OutputChunk[]> {
 /** Returns the whole code of a thread as a JSON string. */
 async function bundleThread(path: string): Promise<string> {
   const [chunk] = await bundle({
-    input: `dist/src/${path}`,
+    input: `src/${path}`,
     write: false,
     output: { codeSplitting: false },
   });
   // The braces keep the code's variables out of the global scope. The URL names it in stack traces.
-  return JSON.stringify(`{${chunk?.code}\n}//# sourceURL=quorate/${basename(path)}`);
+  return JSON.stringify(`{${chunk?.code}\n}//# sourceURL=quorate/${toJavaScript(basename(path))}`);
 }
 
 function emptyOutputFolders(): void {
-  rmSync('dist/.cache', { recursive: true, force: true, maxRetries: 3 });
-  for (const folder of ['dist/lib', 'dist/bin', 'dist/python']) {
-    rmSync(folder, { recursive: true, force: true });
-    mkdirSync(folder);
-  }
+  // A process that still runs may be writing to the cache in dist.
+  rmSync('dist', { recursive: true, force: true, maxRetries: 3 });
+  for (const folder of ['dist/lib', 'dist/bin', 'dist/python'])
+    mkdirSync(folder, { recursive: true });
 }
 
 /** Bundles all entry points and programs together, so that they share their chunks. */
 async function bundleLibrary(): Promise<OutputChunk[]> {
   const chunks = await bundle({
-    input: Object.fromEntries(
-      Object.entries({ ...ENTRIES, ...PROGRAMS }).map(([name, path]) => [name, `dist/${path}`]),
-    ),
+    input: { ...ENTRIES, ...PROGRAMS },
     output: {
       dir: 'dist/lib',
       entryFileNames: '[name].cjs',
@@ -278,16 +285,17 @@ function writeEntryWrappers(chunks: readonly OutputChunk[]): void {
     write(`${name}.js`, `export { ${names} } from './${name}.cjs';\n`);
     write(
       `${name}.d.cts`,
-      `// @ts-ignore Only the types come from an ES module.\nexport * from '../types/${path}';\n`,
+      `// @ts-ignore Only the types come from an ES module.\nexport * from '../types/${toJavaScript(path)}';\n`,
     );
   }
 }
 
-/**
- * The tests load the compiled files instead of the bundle, and need the Perl programs beside them.
- */
-function copyScripts(): void {
-  for (const path of SCRIPTS) copyFileSync(`src/worker/${path}`, `dist/src/worker/${path}`);
+/** Node.js does not run TypeScript below node_modules, so `locateModule` needs these as JavaScript. */
+async function writeSampleModules(): Promise<void> {
+  await bundle({
+    input: SAMPLE_MODULES,
+    output: { dir: 'dist', format: 'esm', preserveModules: true, preserveModulesRoot: '.' },
+  });
 }
 
 /**
@@ -318,18 +326,15 @@ function allowPacking(): void {
 }
 
 emptyOutputFolders();
+bundledFiles.push(...(await buildDashboard()));
 const libraryChunks = await bundleLibrary();
 writeCommand();
 await writeThreads();
 writeThreadChunkList();
 writeEntryWrappers(libraryChunks);
-copyScripts();
+await writeSampleModules();
 writePythonPackage();
 writeLicensesAndSbom();
-
-// `make demo` does not wait for the compiler, which writes the declarations.
-if (!process.argv.includes('--no-types')) {
-  await addDocstrings(packageRoot());
-  copyDeclarations(packageRoot(), Object.values(ENTRIES), INSTALLED);
-}
+await addDocstrings(packageRoot());
+copyDeclarations(packageRoot(), Object.values(ENTRIES), INSTALLED);
 allowPacking();

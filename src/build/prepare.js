@@ -1,7 +1,7 @@
 /**
  * Builds the package when a package manager packs it, or installs it from a git URL or a folder.
  * It is both `prepare` and `prepack`, because before packing a clone from git, npm runs only the
- * first, and pnpm only the second. This is JavaScript, because nothing has been compiled yet.
+ * first, and pnpm only the second. This is JavaScript for the reason in strip-types.js.
  */
 import { spawnSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
@@ -36,7 +36,7 @@ const hasTools = existsSync('node_modules/.bin/tsc');
 const flags = hasTools ? [] : ['--assume-new=package-lock.json'];
 
 // The output of `npm pack` must be the name of the file alone.
-const { status, error } = spawnSync('make', ['--silent', ...flags, 'packable'], {
+const { status, error } = spawnSync('make', ['--silent', ...flags, 'build'], {
   stdio: ['ignore', process.stderr, process.stderr],
 });
 if (error) refuse(`Quorate needs the program make to build itself (${error.message})`);

@@ -11,6 +11,15 @@ export function packageRoot(): string {
   return folder;
 }
 
+/** The script of the `quorate` command. */
+export const commandPath = (): string => join(packageRoot(), 'src/cli/main.ts');
+
+/**
+ * Returns the file of a module that another process loads by its path, such as
+ * `src/cli/lib/sample-handlers.ts`. The package has those modules as JavaScript, below dist/.
+ */
+export const locateModule = (path: `${string}.ts`): string => join(packageRoot(), path);
+
 /** The name under which npm knows this package. The command is `quorate` under any name. */
 export const packageName = (): string => readField('name');
 

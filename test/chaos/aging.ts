@@ -1,9 +1,10 @@
 /**
  * Ages an embedded agent with default options, and judges its memory and disk:
- * `aging.js RESTARTS [BUILD]`, where BUILD is the folder of another build. Each process runs tasks
+ * `aging.ts RESTARTS [BUILD]`, where BUILD is the folder of another build. Each process runs tasks
  * with inputs that cannot be compressed, purges them, and is closed or killed. All but the last
  * write much less than a manager keeps of its log.
  */
+
 import assert from 'node:assert/strict';
 import { fork } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
@@ -12,11 +13,11 @@ import { lstatSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { finished } from 'node:stream/promises';
-import { pathToFileURL } from 'node:url';
 import { plus } from '../../raft/ids.ts';
 import { openStopped } from '../../src/manager/bootstrap/stopped-manager.ts';
 import { silentLogger } from '../../src/shared/logger.ts';
 import { defineHandlers } from '../../src/worker/index.ts';
+import { importFromBuild } from '../support/other-build.ts';
 import { packageRoot } from '../support/package-root.ts';
 
 const MIB = 2 ** 20;
@@ -64,8 +65,9 @@ const toBytes = ({ javascriptHeap: heap }: Report): number => heap.usedMemory + 
 
 /** Resolves with the growth of the memory, or with zeros after a single round. */
 async function runAgent({ build, dataDir, rounds, isKilled }: Run): Promise<Memory> {
-  const { startAgent }: typeof import('../../src/agent/index.ts') = await import(
-    pathToFileURL(join(build, 'dist/src/agent/index.js')).href
+  const { startAgent }: typeof import('../../src/agent/index.ts') = await importFromBuild(
+    build,
+    'src/agent/index.ts',
   );
   const [[thread], { client, close }] = await Promise.all([
     once(process, 'worker'),

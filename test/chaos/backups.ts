@@ -17,7 +17,7 @@ import { waitFor } from '../support/wait.ts';
 /**
  * Takes backups from random managers of a busy cluster while leaders are killed. Restores each
  * backup and checks that it contains everything acknowledged before it began.
- * Usage: node dist/test/chaos/backups.js BACKUPS [SEED]
+ * Usage: node test/chaos/backups.ts BACKUPS [SEED]
  */
 export interface BackupRun {
   readonly acknowledged: number;
@@ -32,7 +32,7 @@ const PAUSE_MS = 10;
 const WAIT_MS = 90_000;
 /** A leader is killed after every Nth backup. */
 const KILL_EVERY = 5;
-const HANDLERS = join(import.meta.dirname, '../support/e2e/handlers.js');
+const HANDLERS = join(import.meta.dirname, '../support/e2e/handlers.ts');
 
 /** The parts of a finished task that must never change. */
 const getOutcome = ({ state, result }: TaskView): string => JSON.stringify({ state, result });

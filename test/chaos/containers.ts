@@ -11,7 +11,7 @@ import { SimRandom } from '../support/simulated/random.ts';
 /**
  * Containers are started, cancelled and killed while their worker and their engine are killed and
  * started again. Each task ends as it should, no epoch has run twice, and no container is left.
- * `node dist/test/chaos/containers.js [containers] [seed]`
+ * `node test/chaos/containers.ts [containers] [seed]`
  */
 
 /** The run fails if no task finishes for this long. */

@@ -1,7 +1,7 @@
 /**
  * Sends random requests and peer frames to a real manager, which must not crash, respond with 500
  * or leak memory. The seed determines the bytes.
- * Usage: node dist/test/chaos/hostile.js REQUESTS_AND_FRAMES [SEED]
+ * Usage: node test/chaos/hostile.ts REQUESTS_AND_FRAMES [SEED]
  */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { connect, type Socket } from 'node:net';

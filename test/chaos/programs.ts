@@ -9,7 +9,7 @@ import { createWait } from '../support/wait.ts';
 /**
  * Runs random process trees on a real worker and ends them in random ways. Checks that no process
  * or zombie is left, that no final output line is lost, and that the reported outcome is correct.
- * Usage: node dist/test/chaos/programs.js [programs] [seed]
+ * Usage: node test/chaos/programs.ts [programs] [seed]
  */
 
 const WAIT_MS = 120_000;

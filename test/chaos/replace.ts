@@ -12,7 +12,7 @@ import { waitFor } from '../support/wait.ts';
 /**
  * Replaces each manager's disk in turn with an empty one, while clients submit and the leader is
  * killed at random moments. In the end every manager must have every acknowledged task.
- * Usage: node dist/test/chaos/replace.js ROUNDS [SEED]
+ * Usage: node test/chaos/replace.ts ROUNDS [SEED]
  */
 export interface ReplaceRun {
   readonly acknowledged: number;

@@ -1,7 +1,7 @@
 /**
  * Three managers with 512 MiB each take 100,000 reminders. One is wiped and catches up, the leader is
  * killed, and all reminders come due within a minute. A starved manager causes an election, so this
- * needs an idle machine. Usage: node dist/test/chaos/small-managers.js [SECONDS_UNTIL_DUE]
+ * needs an idle machine. Usage: node test/chaos/small-managers.ts [SECONDS_UNTIL_DUE]
  */
 import assert from 'node:assert/strict';
 import { mkdtempSync, rmSync } from 'node:fs';

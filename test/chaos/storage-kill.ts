@@ -14,7 +14,7 @@ import { draw, Model, modelOf, picture } from '../support/storage/reference-mode
  * moment, sometimes while opening. The disk must then hold exactly the acknowledged batches, plus
  * at most the one in flight. All cycles use the same directory.
  *
- *   node storage-kill.js [cycles] [seed]      (or CYCLES, SEED)
+ *   node storage-kill.ts [cycles] [seed]      (or CYCLES, SEED)
  */
 export interface CrashReport {
   readonly cycles: number;
@@ -25,7 +25,7 @@ export interface CrashReport {
   readonly ms: number;
 }
 
-const CHILD = join(import.meta.dirname, 'storage-kill-child.js');
+const CHILD = join(import.meta.dirname, 'storage-kill-child.ts');
 /** Passed instead of a directory, so that the child opens nothing. */
 const NOWHERE = '-';
 const OPENING_MS = 90;

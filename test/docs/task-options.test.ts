@@ -75,7 +75,7 @@ t.test('editors show the description of each option in the types of the SDK', as
   const directory = t.testdir();
   const [file, config] = [join(directory, 'use.ts'), join(directory, 'tsconfig.json')];
   const source = [
-    `import type { QueueOptions, TaskOptions, TaskRequest, TaskView } from '${packageRoot()}/dist/src/client/index.js';`,
+    `import type { QueueOptions, TaskOptions, TaskRequest, TaskView } from '${packageRoot()}/dist/types/src/client/index.js';`,
     ...Object.keys(types).map((type, index) => `export type T${index} = ${type};`),
   ];
   writeFileSync(file, source.join('\n'));

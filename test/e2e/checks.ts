@@ -13,7 +13,7 @@ import { listTests } from '../runner/suites.ts';
 import { packageRoot } from '../support/package-root.ts';
 
 const listFiles = (): string[] =>
-  listTests('e2e').map((path) => path.slice('test/'.length, -'.js'.length));
+  listTests('e2e').map((path) => path.slice('test/'.length, -'.ts'.length));
 
 /**
  * The files that every `.ci/run` runs. They show Quorate's mission on real processes: no task is
@@ -73,7 +73,7 @@ const runInOwnTmp = (files: readonly string[]): Command => [
 /** Whether a test names a page, or imports one of the helpers that read pages. */
 function readsPages(file: string): boolean {
   const source = readFileSync(join(packageRoot(), `test/${file}.ts`), 'utf8');
-  return /\.md'|(pages|runbook)\.js'/.test(source);
+  return /\.md'|(pages|runbook)\.ts'/.test(source);
 }
 
 const ENGINES = {

@@ -171,10 +171,10 @@ t.test('no page of the package links to a file that the package leaves out', asy
 t.test('the scripts that benchmarks start exist', async (t) => {
   const scripts = [...files]
     .filter((path) => /^bench\/.*\.(ts|mjs)$/.test(path))
-    .flatMap((path) => readFileSync(join(root, path), 'utf8').match(/[\w-]+\.js(?=['`])/g) ?? []);
+    .flatMap((path) => readFileSync(join(root, path), 'utf8').match(/[\w-]+\.ts(?=['`])/g) ?? []);
 
   t.same(
-    scripts.filter((name) => !endings.has(name.replace(/js$/, 'ts'))),
+    scripts.filter((name) => !endings.has(name)),
     [],
   );
 });

@@ -244,7 +244,7 @@ const sources = ['raft', 'system', 'storage', 'src', 'examples']
 /** Resolves a relative import to its file. Returns null for a package. */
 function resolveImport(source: Source, from: string): string | null {
   if (!from.startsWith('.')) return null;
-  const file = relative(root, resolve(root, dirname(source.path), from)).replace(/\.js$/, '.ts');
+  const file = relative(root, resolve(root, dirname(source.path), from));
   return existsSync(join(root, `${file}x`)) ? `${file}x` : file;
 }
 

@@ -1,20 +1,13 @@
-/** Runs several test files in one process. The files in dist/groups call this (groups.ts). */
+/** The process of one group (groups.ts). Its arguments are the group's cases, and then its files. */
 import { realpathSync, writeSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { relative } from 'node:path';
-import { fileURLToPath } from 'node:url';
+import { pathToFileURL } from 'node:url';
 import t from '../support/exact-tap.ts';
+import { runsOnlySlowTests } from './groups.ts';
 import { FILE_ENDED, formatFile, type Outcome } from './reporter.ts';
 
 // Tests compare paths, and on macOS the temporary directory lies behind a link.
 if (realpathSync(tmpdir()) !== tmpdir()) process.env['TMPDIR'] = realpathSync(tmpdir());
-
-export interface GroupFile {
-  /** Relative to the group's own file. */
-  readonly path: string;
-  /** Whether to leave out the tests that are not declared with `slow.test`. */
-  readonly slowOnly?: boolean;
-}
 
 type Subtest = (typeof t.subtests)[number];
 
@@ -23,36 +16,29 @@ function getOutcome(test: Subtest): Outcome {
   return test.counts.skip > 0 ? 'skipped' : 'passed';
 }
 
-/** tap holds its results back until the process ends, so this line goes to run-groups.ts directly. */
-function announce(url: URL, tests: readonly Subtest[]): void {
-  if (process.env['NODE_TEST_CONTEXT'] === undefined) return;
-  const file = relative('.', fileURLToPath(url));
+/** tap holds its results back until the process ends, so this line goes to run.ts directly. */
+function announce(file: string, tests: readonly Subtest[]): void {
   const results = tests.map((test) => ({ file, outcome: getOutcome(test), durationMs: test.time }));
   writeSync(2, `\n${FILE_ENDED}${formatFile(results)}`);
 }
 
-async function load(groupUrl: string, files: readonly GroupFile[]): Promise<void> {
-  for (const { path, slowOnly = false } of files) {
-    const url = new URL(path, groupUrl);
+async function load([cases, ...files]: readonly string[]): Promise<void> {
+  for (const file of files) {
     const tests: Subtest[] = [];
     const add = (test: Subtest): void => void tests.push(test);
 
-    t.runOnly = slowOnly;
+    t.runOnly = cases === 'slow' && runsOnlySlowTests(file);
     t.on('subtestAdd', add);
-    await import(url.href);
+    await import(pathToFileURL(file).href);
     t.off('subtestAdd', add);
-    tests.at(-1)?.once('end', () => announce(url, tests));
+    tests.at(-1)?.once('end', () => announce(file, tests));
   }
   // The runner kills a hung process. The shortest timeout of any file would apply to all of them.
   t.setTimeout(0);
 }
 
-/**
- * No test starts before all files are loaded. Otherwise tap may end when it has run the tests so
- * far, and would silently drop those of a file that still waits in a top-level `await`.
- */
-export async function runGroup(groupUrl: string, files: readonly GroupFile[]): Promise<void> {
-  const loaded = load(groupUrl, files);
-  void t.waitOn(loaded);
-  await loaded;
-}
+// No test starts before all files are loaded. Otherwise tap may end when it has run the tests so
+// far, and would silently drop those of a file that still waits in a top-level `await`.
+const loaded = load(process.argv.slice(2));
+void t.waitOn(loaded);
+await loaded;

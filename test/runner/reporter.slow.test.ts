@@ -11,7 +11,7 @@ import { LEFT_OUT } from './reporter.ts';
  * its end.
  */
 
-const REPORTER = join(import.meta.dirname, 'reporter.js');
+const REPORTER = join(import.meta.dirname, 'reporter.ts');
 const TAP = join(packageRoot(), 'node_modules/tap/dist/esm/index.js');
 const IMPORT = `import t from ${JSON.stringify(TAP)};`;
 

@@ -17,7 +17,7 @@ const MAX_LINES = 30;
 /** Begins the line that a group writes to stderr when one of its files has ended (group.ts). */
 export const FILE_ENDED = 'file ended: ';
 
-/** The reasons for what `make test` leaves out. tap knows those tests as skipped. */
+/** The reasons for what `make test` leaves out. tap knows the slow tests as skipped. */
 export const LEFT_OUT = {
   integrationFiles: 'files for `make check ONLY=integration`',
   slowTests: 'tests for `make check ONLY=slow-cases`',
@@ -68,20 +68,25 @@ export function formatFile(results: readonly TestResult[]): string {
   if (results[0] === undefined) return '';
 
   const status = getStatus(results);
-  const source = results[0].file.replace(/^dist\/(.*)\.js$/, '$1.ts');
   const seconds = results.reduce((sum, { durationMs }) => sum + durationMs, 0) / 1000;
   const tests = results.length === 1 ? '1 test' : `${results.length} tests`;
-  return `${status.padEnd(4)}  ${source} (${tests}, ${seconds.toFixed(1)} s)\n`;
+  return `${status.padEnd(4)}  ${results[0].file} (${tests}, ${seconds.toFixed(1)} s)\n`;
+}
+
+interface ReportOptions {
+  readonly summaryOnly?: boolean;
+  /** How many files were not even loaded, by their reason in LEFT_OUT. */
+  readonly leftOutFiles?: ReadonlyMap<string, number> | undefined;
 }
 
 export default async function* report(
   events: AsyncIterable<TestEvent> | Iterable<TestEvent>,
-  { summaryOnly = false } = {},
+  { summaryOnly = false, leftOutFiles }: ReportOptions = {},
 ): AsyncGenerator<string, void> {
   const results: TestResult[] = [];
   const failures: string[] = [];
   const skips: string[] = [];
-  const leftOut = new Map<string, number>();
+  const leftOut = new Map(leftOutFiles);
   const stderr = new Map<string, string>();
   const failedFiles = new Set<string>();
   /** The titles of the current test and of those around it, outermost first. */

@@ -1,5 +1,4 @@
-import { readdirSync } from 'node:fs';
-import { join } from 'node:path';
+import { globSync } from 'node:fs';
 import { packageRoot } from '../support/package-root.ts';
 
 /**
@@ -14,19 +13,23 @@ export type Suite = 'quick' | 'integration' | 'slow' | 'e2e' | 'long';
  */
 const INTEGRATION_FOLDERS = /^test\/(integration|simulation|compatibility)\//;
 
-/** The suite that a compiled file's suffix or folder selects, or null if the file is no test. */
+/** The suite that a file's suffix or folder selects, or null if the file is no test. */
 function getSuite(path: string): Suite | null {
-  if (path.endsWith('.long.js')) return 'long';
-  if (path.endsWith('.slow.test.js')) return 'slow';
-  if (!path.endsWith('.test.js')) return null;
+  if (path.endsWith('.long.ts')) return 'long';
+  if (path.endsWith('.slow.test.ts')) return 'slow';
+  if (!path.endsWith('.test.ts')) return null;
   if (path.startsWith('test/e2e/')) return 'e2e';
   return INTEGRATION_FOLDERS.test(path) ? 'integration' : 'quick';
 }
 
-/** The compiled files of a suite, sorted, and relative to dist/. */
+/** The files that match, sorted. Some checks install applications, whose files are not ours. */
+export const listSources = (pattern: string): string[] =>
+  globSync(pattern, {
+    cwd: packageRoot(),
+    exclude: (path) => path.endsWith('node_modules'),
+  }).sort();
+
+/** The files of a suite, sorted, and relative to the repository. */
 export function listTests(suite: Suite): string[] {
-  return readdirSync(join(packageRoot(), 'dist/test'), { recursive: true, encoding: 'utf8' })
-    .map((name) => `test/${name}`)
-    .filter((path) => getSuite(path) === suite)
-    .sort();
+  return listSources('test/**/*.ts').filter((path) => getSuite(path) === suite);
 }

@@ -13,7 +13,7 @@ const FULL_COVERAGE_MS = 3 * 3_600_000;
 
 const RERUN_EVERY = 20;
 
-const USAGE = `usage: node dist/test/simulation/main.js --seeds 1..500 [--profile ${PROFILE_NAMES.join('|')}] [--faults-ms ${DEFAULT_FAULTS_MS}] [--jobs N] [--verbose] [--keep-going] [--twice]
+const USAGE = `usage: node test/simulation/main.ts --seeds 1..500 [--profile ${PROFILE_NAMES.join('|')}] [--faults-ms ${DEFAULT_FAULTS_MS}] [--jobs N] [--verbose] [--keep-going] [--twice]
   --seeds       one seed (7), a range (1..500), or a list (3,9,12..20); the default is the variable SEEDS
   --faults-ms   virtual time of faults and load of one seed, before it is healed and judged; below ${HASTY_BELOW_MS} everything else is shorter too
   --jobs        processes that the seeds are dealt out to (as many as there are cores; 1: this one)

@@ -46,7 +46,7 @@ class ChildRunner implements Runner {
     this.#options = options;
     // PERF: use a 32 MiB young generation. With 16 MiB, garbage collection takes a tenth of the
     // time.
-    this.#child = fork(join(import.meta.dirname, 'child.js'), {
+    this.#child = fork(join(import.meta.dirname, 'child.ts'), {
       execArgv: [...process.execArgv, '--max-semi-space-size=32'],
     });
 

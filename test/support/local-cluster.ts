@@ -9,12 +9,12 @@ import {
   type ChildExit,
   formatExit,
   type LocalManager,
-  MAIN,
   managerArgs,
 } from '../../src/cli/lib/processes/children.ts';
 import { QuorateClient } from '../../src/client/index.ts';
 import type { ClusterView } from '../../src/protocol/schemas/cluster.ts';
 import { sleep, systemClock } from '../../src/shared/clock.ts';
+import { CLI } from './command.ts';
 
 export interface LocalClusterOptions {
   readonly managers: number;
@@ -104,7 +104,7 @@ export class LocalCluster {
         join(directory, 'recovery-key'),
       ];
       await promisify(execFile)(process.execPath, [
-        mainOf?.('manager 1') ?? MAIN,
+        mainOf?.('manager 1') ?? CLI,
         'init',
         '--data-dir',
         (members[0] as LocalManager).directory,
@@ -212,7 +212,7 @@ export class LocalCluster {
     const start = (): Child =>
       new Child(name, asChild([command, '--log-level', 'warn', ...args]), {
         nodeArgs,
-        main: main ?? mainOf?.(name),
+        main: main ?? mainOf?.(name) ?? CLI,
         ...(env === undefined ? {} : { env }),
         ...(onLog === undefined ? {} : { onLog: (line: string) => onLog(name, line) }),
       });

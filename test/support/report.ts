@@ -74,7 +74,7 @@ function describeCommand(): string {
   const flags = args
     .filter((arg, at) => arg !== '--base' && args[at - 1] !== '--base')
     .map((arg) => (/[ |]/.test(arg) ? `"${arg}"` : arg));
-  const command = `make bench NAME=${basename(program, '.js')}`;
+  const command = `make bench NAME=${basename(program, '.ts')}`;
   return flags.length === 0 ? command : `${command} ARGS='${flags.join(' ')}'`;
 }
 

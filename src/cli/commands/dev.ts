@@ -14,7 +14,7 @@ import { pluralize } from '../../model/text/counts.ts';
 import { shell } from '../../model/text/shell.ts';
 import type { ClusterView } from '../../protocol/schemas/cluster.ts';
 import { sleep, systemClock } from '../../shared/clock.ts';
-import { packageRoot } from '../../shared/package.ts';
+import { locateModule } from '../../shared/package.ts';
 import { tryParseObject } from '../../shared/try-read.ts';
 import { currentContext } from '../../terminal/contexts.ts';
 import {
@@ -99,10 +99,11 @@ export const command = (): Command =>
       'the API port of the first manager. The other managers get the following ports, and ports that are in use are skipped',
       '7101',
     )
-    .option(
-      '--handlers <file>',
-      'the module or Python file with the handlers that the workers will run',
-      join(packageRoot(), 'dist/src/cli/lib/sample-handlers.js'),
+    .addOption(
+      new Option(
+        '--handlers <file>',
+        'the module or Python file with the handlers that the workers will run',
+      ).default(locateModule('src/cli/lib/sample-handlers.ts'), 'a few sample handlers'),
     )
     .option('--secrets <directory>', 'a directory with a file for each secret that tasks may use')
     .addOption(

@@ -201,7 +201,7 @@ function createChannel(): { readonly channel: Channel; readonly data: ThreadData
 function start(): SharedThread {
   const { channel, data } = createChannel();
   // Flags of the main program, such as --input-type, would break this file.
-  const thread = startThread('connection/connection-thread.js', {
+  const thread = startThread('connection/connection-thread.ts', {
     workerData: data,
     transferList: [data.port],
     execArgv: [],

@@ -8,8 +8,8 @@ import { Worker as Thread, type WorkerOptions } from 'node:worker_threads';
 import { packageRoot } from '../../shared/package.ts';
 
 export const THREADS = [
-  'connection/connection-thread.js',
-  'executors/handler/handler-thread.js',
+  'connection/connection-thread.ts',
+  'executors/handler/handler-thread.ts',
 ] as const;
 
 const locate = (path: string): URL => new URL(`../${path}`, import.meta.url);

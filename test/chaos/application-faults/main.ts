@@ -37,7 +37,7 @@ function runWeek(seed: number): boolean {
   const namespaceArgs = ['--net', '--mount', '--pid', '--fork', '--kill-child', '--mount-proc'];
   // In the session of its caller, the mail server would share its processor time with other tests.
   const prepare = 'ip link set lo up && mount -t tmpfs tmpfs /run && setsid --wait "$@"';
-  const week = [process.execPath, join(import.meta.dirname, 'week.js'), String(seed)];
+  const week = [process.execPath, join(import.meta.dirname, 'week.ts'), String(seed)];
   const args = [...namespaceArgs, 'sh', '-c', prepare, 'sh', ...week];
   return spawnSync('unshare', args, { stdio: 'inherit' }).status === 0;
 }

@@ -2,9 +2,9 @@
  * The simulation has no host names or addresses, so this check runs real managers, a worker and a
  * name server in namespaces. It needs root, `ip` and `nft`.
  *
- *   SEEDS=1..30 node dist/test/chaos/host-names/main.js     the seeds
- *   node dist/test/chaos/host-names/main.js stories         all fixed stories
- *   node dist/test/chaos/host-names/main.js debian 7        one story and one seed
+ *   SEEDS=1..30 node test/chaos/host-names/main.ts     the seeds
+ *   node test/chaos/host-names/main.ts stories         all fixed stories
+ *   node test/chaos/host-names/main.ts debian 7        one story and one seed
  *
  * A seed chooses three or five managers, IPv4 or IPv6 alone, TLS or plain HTTP, and names or IP
  * addresses. In each of five rounds, it changes addresses, makes names slow, wrong or absent,
@@ -80,7 +80,7 @@ async function runAll(names: readonly string[]): Promise<void> {
 
   console.log(`${names.length - failed.length} of ${names.length} runs have passed`);
   if (failed.length === 0) return;
-  console.log(`To repeat the others: node dist/test/chaos/host-names/main.js ${failed.join(' ')}`);
+  console.log(`To repeat the others: node test/chaos/host-names/main.ts ${failed.join(' ')}`);
   process.exitCode = 1;
 }
 

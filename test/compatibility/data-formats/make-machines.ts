@@ -1,7 +1,7 @@
 /**
  * Lets an earlier release play machine-story.ts and back up its volumes, and then kills that release.
  * It needs MinIO. An agent stores the path of its package, so keep the clone in a temporary folder.
- * Usage: node dist/test/compatibility/data-formats/make-machines.js BUILT_CLONE
+ * Usage: node test/compatibility/data-formats/make-machines.ts BUILT_CLONE
  */
 import assert from 'node:assert/strict';
 import { appendFileSync, existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';

@@ -1,7 +1,8 @@
 /**
  * Lets a manager of an earlier release write the stories of the rules that came after that release.
- * Existing files are kept. Usage: node dist/test/compatibility/data-formats/make-rules.js BUILT_CLONE
+ * Existing files are kept. Usage: node test/compatibility/data-formats/make-rules.ts BUILT_CLONE
  */
+
 import assert from 'node:assert/strict';
 import { cpSync, existsSync, mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -16,17 +17,27 @@ import { systemClock } from '../../../src/shared/clock.ts';
 import { silentLogger } from '../../../src/shared/logger.ts';
 import { Replica } from '../../support/cluster/replicas.ts';
 import { configOf, founded } from '../../support/manager/bootstrapped.ts';
+import { importFromBuild } from '../../support/other-build.ts';
 import { waitUntil } from '../../support/wait.ts';
 import { pack } from './archives.ts';
 import { listRuleFixtures } from './rule-fixtures.ts';
 
 const build = resolve(process.argv[2] ?? assert.fail('name a built clone of an earlier release'));
-const importOld = (path: string) => import(join(build, 'dist/src', `${path}.js`));
 
-const { startManager } = await importOld('manager/manager');
-const { CONTROLLER_NAMES } = await importOld('manager/shared/config');
-const { decodeBatch } = await importOld('cluster/commands/command-batch');
-const { VERSIONS } = await importOld('model/versions');
+const { startManager } = await importFromBuild<typeof import('../../../src/manager/manager.ts')>(
+  build,
+  'src/manager/manager.ts',
+);
+const { CONTROLLER_NAMES } = await importFromBuild<
+  typeof import('../../../src/manager/shared/config.ts')
+>(build, 'src/manager/shared/config.ts');
+const { decodeBatch } = await importFromBuild<
+  typeof import('../../../src/cluster/commands/command-batch.ts')
+>(build, 'src/cluster/commands/command-batch.ts');
+const { VERSIONS } = await importFromBuild<typeof import('../../../src/model/versions.ts')>(
+  build,
+  'src/model/versions.ts',
+);
 
 interface Played {
   readonly batch: CommandBatch;

@@ -1,6 +1,6 @@
 /**
  * Writes this build's data directories as a set of fixtures for later builds. Each set is made once
- * and never changed. Usage: node dist/test/compatibility/data-formats/make.js NAME
+ * and never changed. Usage: node test/compatibility/data-formats/make.ts NAME
  */
 import { cpSync, existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';

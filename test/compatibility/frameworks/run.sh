@@ -6,4 +6,4 @@ if [[ $tools/package-lock.json -nt $tools/node_modules/.package-lock.json ]]; th
   (cd "$tools" && npm ci --no-audit --no-fund --loglevel=error)
   touch "$tools/node_modules/.package-lock.json"
 fi
-exec node dist/test/compatibility/frameworks/main.js "$@"
+exec node test/compatibility/frameworks/main.ts "$@"

@@ -1,6 +1,7 @@
 /** A manager with an empty disk replays the leader's log from its beginning, whoever has written it. */
 import type { Child, LocalManager } from '../../../src/cli/lib/processes/children.ts';
-import { CLI, cli, temporary } from '../../support/e2e/cluster.ts';
+import { CLI } from '../../support/command.ts';
+import { cli, temporary } from '../../support/e2e/cluster.ts';
 import t, { type Test } from '../../support/exact-tap.ts';
 import { LocalCluster } from '../../support/local-cluster.ts';
 import { waitFor } from '../../support/wait.ts';

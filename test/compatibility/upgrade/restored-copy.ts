@@ -5,7 +5,8 @@ import { promisify } from 'node:util';
 import { freePort } from '../../../src/cli/lib/processes/children.ts';
 import { QuorateClient, type TaskView } from '../../../src/client/index.ts';
 import { NO_RESULT } from '../../../src/model/task.ts';
-import { CLI, startCli, temporary } from '../../support/e2e/cluster.ts';
+import { CLI } from '../../support/command.ts';
+import { startCli, temporary } from '../../support/e2e/cluster.ts';
 import type { Test } from '../../support/exact-tap.ts';
 import { waitFor } from '../../support/wait.ts';
 

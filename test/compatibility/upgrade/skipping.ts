@@ -1,6 +1,7 @@
 /** A user who stops everything may skip releases. Here 0.12.0 goes straight to this build. */
 import type { Child } from '../../../src/cli/lib/processes/children.ts';
-import { CLI, cli, temporary } from '../../support/e2e/cluster.ts';
+import { CLI } from '../../support/command.ts';
+import { cli, temporary } from '../../support/e2e/cluster.ts';
 import t, { type Test } from '../../support/exact-tap.ts';
 import { LocalCluster } from '../../support/local-cluster.ts';
 import { packageRoot } from '../../support/package-root.ts';

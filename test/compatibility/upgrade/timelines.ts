@@ -4,7 +4,8 @@
  */
 import { join } from 'node:path';
 import type { LocalManager } from '../../../src/cli/lib/processes/children.ts';
-import { CLI, cli, temporary } from '../../support/e2e/cluster.ts';
+import { CLI } from '../../support/command.ts';
+import { cli, temporary } from '../../support/e2e/cluster.ts';
 import t from '../../support/exact-tap.ts';
 import { LocalCluster } from '../../support/local-cluster.ts';
 import { waitFor } from '../../support/wait.ts';

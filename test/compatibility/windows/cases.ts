@@ -22,7 +22,7 @@ import { lockFolder } from '../../../system/folder-lock.ts';
 import handlers from './handlers.ts';
 
 assert.equal(process.platform, 'win32');
-const HANDLERS = join(import.meta.dirname, 'handlers.js');
+const HANDLERS = join(import.meta.dirname, 'handlers.ts');
 /** A test has no console in which to press Ctrl-C, so input on stdin raises the same event. */
 const CTRL_C = `--import=data:text/javascript,process.stdin.on('data',()=>process.emit('SIGINT')).unref?.()`;
 
@@ -107,7 +107,7 @@ await test('startAgent keeps tasks and logs through a restart, and commands reac
   await first.client.run('greet', 'you', { id: 'a:1', logRetention: '1h' });
   await first.close();
 
-  const inThreads = { handlers: new URL('handlers.js', import.meta.url), worker: { threads: 1 } };
+  const inThreads = { handlers: new URL('handlers.ts', import.meta.url), worker: { threads: 1 } };
   const agent = await startAgent({ dataDir: './jobs', manager, ...inThreads });
   t.after(() => agent.close());
   assert.equal(await agent.client.run('greet', 'thread'), 'hello thread');
@@ -147,7 +147,7 @@ await test('the pipes of an agent send nothing to a client without their secret'
 });
 
 await test('a second startAgent joins, and continues a task when the first is killed', async (t) => {
-  const holder = start(t, join(import.meta.dirname, 'holder.js'), 'shared');
+  const holder = start(t, join(import.meta.dirname, 'holder.ts'), 'shared');
   await holder.waitFor(/^ready/m);
 
   const agent = await startAgent({ dataDir: 'shared', handlers });

@@ -55,7 +55,7 @@ try {
   for (const folder of folders) {
     const node = join(folder, 'node.exe');
     runInWine(node, '--version');
-    runInWine(node, '--test-reporter=spec', `Z:${join(import.meta.dirname, 'cases.js')}`);
+    runInWine(node, '--test-reporter=spec', `Z:${join(import.meta.dirname, 'cases.ts')}`);
   }
 } finally {
   // This ends only the processes of WINEPREFIX.

@@ -149,7 +149,7 @@ async function startContained(t: Test, dataDir: string, options: AgentOptions) {
     [
       ...['--mount', '--pid', '--mount-proc', '--kill-child'],
       ...['sh', '-c', 'mount --bind "$0" "$1" && shift && exec "$@"', dataDir, options.dataDir],
-      ...[process.execPath, join(import.meta.dirname, 'joining-app.js')],
+      ...[process.execPath, join(import.meta.dirname, 'joining-app.ts')],
       JSON.stringify({ name: 'a', ...options }),
     ],
     { stdio: ['ignore', 'ignore', 'inherit', 'ipc'] },

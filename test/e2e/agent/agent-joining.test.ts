@@ -30,7 +30,7 @@ t.setTimeout(600_000);
  * a file in the volume `notes`, and returns the whole file.
  */
 function startApp(t: Test, options: AgentOptions) {
-  const exec = join(import.meta.dirname, 'joining-app.js');
+  const exec = join(import.meta.dirname, 'joining-app.ts');
   cluster.setupPrimary({ exec, execArgv: [], args: [JSON.stringify(options)] });
   const child = cluster.fork().process;
   const exited = once(child, 'exit');

@@ -43,7 +43,7 @@ function connect(t: Test, { address, token }: AgentAccess, options = {}): Quorat
  * attempt. `steps` stores its pid, and waits for the signal `go`.
  */
 function startApp(t: Test, options: AgentOptions) {
-  const file = join(import.meta.dirname, 'agent-app.js');
+  const file = join(import.meta.dirname, 'agent-app.ts');
   const child = spawn(process.execPath, [file, JSON.stringify(options)]);
   const exited = once(child, 'close');
 

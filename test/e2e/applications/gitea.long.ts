@@ -5,8 +5,9 @@ import { existsSync, writeFileSync } from 'node:fs';
 import { devNull } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import { CLI } from '../../support/command.ts';
 import { PrivateEngine } from '../../support/containers/private-engine.ts';
-import { CLI, temporary } from '../../support/e2e/cluster.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
 import t, { type Test } from '../../support/exact-tap.ts';
 import { waitFor } from '../../support/wait.ts';
 

@@ -308,7 +308,7 @@ t.test('a worker in the temporary instance takes no tasks', OPTIONS, async (t) =
     name: 'notes',
     services: {
       app: {
-        command: [process.execPath, join(import.meta.dirname, '../../support/e2e/sdk-worker.js')],
+        command: [process.execPath, join(import.meta.dirname, '../../support/e2e/sdk-worker.ts')],
         env,
         volumes: [{ name: 'db' }],
         update: { minHealthyTime: 0 },

@@ -15,8 +15,8 @@ const TIMEOUT_MS = 1_800_000;
 t.setTimeout(TIMEOUT_MS);
 
 const all = readdirSync(join(import.meta.dirname, 'views'))
-  .filter((file) => file.endsWith('.js'))
-  .map((file) => file.slice(0, -'.js'.length));
+  .filter((file) => file.endsWith('.ts'))
+  .map((file) => file.slice(0, -'.ts'.length));
 const selected = process.env['VIEWS']?.match(/\S+/g) ?? all;
 const unknown = selected.filter((name) => !all.includes(name));
 if (unknown.length > 0) throw new Error(`VIEWS: no ${unknown.join(', ')} among ${all.join(', ')}`);
@@ -28,7 +28,7 @@ t.test('the dashboard of the demo', { timeout: TIMEOUT_MS }, async (t) => {
 
   for (const name of selected) {
     const view: { default: (t: Test, demo: Demo) => Promise<void> } = await import(
-      `./views/${name}.js`
+      `./views/${name}.ts`
     );
     await t.test(name, { timeout: TIMEOUT_MS }, (t) => view.default(t, demoFor(t)));
   }

@@ -3,7 +3,8 @@ import { execFileSync, spawnSync } from 'node:child_process';
 import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { createHttpTransport, QuorateClient, Worker } from '../../../src/index.ts';
-import { CLI, cli, environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import { CLI } from '../../support/command.ts';
+import { cli, environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.ts';
 import t from '../../support/exact-tap.ts';
 import { waitFor } from '../../support/wait.ts';
 

@@ -2,7 +2,8 @@
 import { spawnSync } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { CLI, environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import { CLI } from '../../support/command.ts';
+import { environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.ts';
 import t from '../../support/exact-tap.ts';
 import { waitFor } from '../../support/wait.ts';
 

@@ -13,11 +13,11 @@ import { waitFor } from '../../support/wait.ts';
 t.setTimeout(600_000);
 
 const run = promisify(execFile);
-/** The path of a built file, as a string literal for a script. */
-const built = (path: string): string => JSON.stringify(join(packageRoot(), 'dist', path));
+/** The path of a locate file, as a string literal for a script. */
+const locate = (path: string): string => JSON.stringify(join(packageRoot(), path));
 
 const START_AND_CLOSE = `
-  require(${built('lib/agent.cjs')})
+  require(${locate('lib/agent.cjs')})
     .startAgent({ dataDir: 'data', handlers: { echo: (input) => input } })
     .then((agent) => agent.close())`;
 /** Prints at the exit whether LevelDB's native addon is still mapped into the process. */
@@ -27,7 +27,7 @@ const PRINT_IF_LOADED = `process.on('exit', () =>
 for (const [when, program] of Object.entries({
   'after an agent has closed': START_AND_CLOSE,
   'after a host that is a thread has ended': `new worker_threads.Worker(${JSON.stringify(START_AND_CLOSE)}, { eval: true })`,
-  'in the host, on a system that cannot pin it': `require(${built('storage/addon.js')}).holdAddon('win32')`,
+  'in the host, on a system that cannot pin it': `require(${locate('storage/addon.ts')}).holdAddon('win32')`,
 }))
   t.test(`the addon is loaded ${when}`, NEEDS_LINUX, async (t) => {
     const cwd = new Terminal(t).home;
@@ -68,7 +68,7 @@ t.test('an embedded agent sets no flags of V8', async (t) => {
 /** Replaces 16 MiB of objects twenty times, and prints the largest young generation in MiB. */
 const CHURN = `
   import { getHeapSpaceStatistics } from 'node:v8';
-  (await import(${built('src/manager/heap-growth.js')})).limitHeapGrowth();
+  (await import(${locate('src/manager/heap-growth.ts')})).limitHeapGrowth();
   const live = [];
   let bytes = 0;
   for (let turn = 0; turn < 640; turn++) {

@@ -78,7 +78,7 @@ await t.test('a silent manager does not keep a script from ending', async (t) =>
 
   // The probe of the silent manager would keep the process running until it has closed its socket.
   const script = `
-    import { QuorateClient } from '${import.meta.resolve('../../../src/client/index.js')}';
+    import { QuorateClient } from '${import.meta.resolve('../../../src/client/index.ts')}';
     import { Socket } from 'node:net';
     const sockets = [];
     const { connect } = Socket.prototype;

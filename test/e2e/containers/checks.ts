@@ -25,7 +25,7 @@ export const listParts: ListParts = () => [
         name: 'health-checks',
         what: 'Twenty containers with command checks are healthy, and cost their worker little CPU time.',
         guards: ['src/worker/services', 'src/worker/executors/docker'],
-        command: ['node', 'dist/bench/checks/health-checks.js', '--rounds', '1'],
+        command: ['node', 'bench/checks/health-checks.ts', '--rounds', '1'],
         tools: DOCKER,
       },
     ],

@@ -20,7 +20,7 @@ import t from '../../support/exact-tap.ts';
 import { WAIT_MS, waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
-const REAPER = new URL('../../../src/worker/executors/docker/reaper.js', import.meta.url);
+const REAPER = new URL('../../../src/worker/executors/docker/reaper.ts', import.meta.url);
 const GATE = 'until [ -e go ]; do sleep 0.1; done';
 /**
  * One job handles SIGTERM, and creates the file `told`. The other ignores the signal. Each creates

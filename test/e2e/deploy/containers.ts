@@ -11,7 +11,7 @@ import { allocate, forkUntilRejected } from './workloads.ts';
 
 /**
  * Long tests that run the commands of docs/operations/setup.md for containers, or for Kubernetes
- * (`containers.js kubernetes`), and then restart all managers. No real Kubernetes is used. The
+ * (`containers.ts kubernetes`), and then restart all managers. No real Kubernetes is used. The
  * manifest's pods run as containers with the same image, commands, variables, names and volumes,
  * and a script imitates `kubectl`.
  */

@@ -89,7 +89,7 @@ mkdirSync(join(cwd, 'bin'));
 const command = `#!/bin/sh\nexec '${process.execPath}' '${root}/dist/bin/quorate.js' "$@"\n`;
 writeFileSync(join(cwd, 'bin/quorate'), command, { mode: 0o755 });
 
-const cases = join(import.meta.dirname, 'kubelet-cases.js');
+const cases = join(import.meta.dirname, 'kubelet-cases.ts');
 const node = spawn(
   'bash',
   [join(root, 'test/e2e/deploy/kubelet-node.sh'), process.execPath, cases],

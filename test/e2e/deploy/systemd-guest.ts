@@ -25,7 +25,7 @@ const baseTree = resolve(process.env['GUEST_TREE'] || join(packageRoot(), '.out/
 console.log(`# building the guest from ${baseTree}`);
 buildGuest(baseTree, directory);
 
-const cases = fileURLToPath(new URL('./systemd-cases.js', import.meta.url));
+const cases = fileURLToPath(new URL('./systemd-cases.ts', import.meta.url));
 const child = spawn(
   'unshare',
   ['--net', '--pid', '--fork', '--kill-child', '--mount-proc', process.execPath, cases, directory],

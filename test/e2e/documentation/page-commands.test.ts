@@ -143,7 +143,7 @@ t.test(
       'worker --device': 'worker --secrets secrets --device',
       // The stand-in for train.py prints its secret, and a masked stdout would give the exit code 74.
       '-- python3 train.py': '--as-log -- python3 train.py',
-      'handlers.js': `'${join(import.meta.dirname, '../../../src/cli/lib/sample-handlers.js')}'`,
+      'handlers.js': `'${join(import.meta.dirname, '../../../src/cli/lib/sample-handlers.ts')}'`,
     };
     const page = (path: string): Promise<string> => follow(terminal, path, { replace });
 

@@ -2,7 +2,7 @@
 
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { CLI } from '../../support/e2e/cluster.ts';
+import { CLI } from '../../support/command.ts';
 import { BLOCKS } from '../../support/e2e/pages.ts';
 import { linkPackage } from '../../support/own-package.ts';
 

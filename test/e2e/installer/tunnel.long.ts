@@ -14,7 +14,7 @@ import { KEY_PARAMETER, keyHeader } from '../../../src/protocol/dashboard-pages.
 import { routes } from '../../../src/protocol/routes.ts';
 import { loginHeader } from '../../../src/protocol/token.ts';
 import { saveLogin } from '../../../src/terminal/ssh-tunnel.ts';
-import { CLI } from '../../support/e2e/cluster.ts';
+import { CLI } from '../../support/command.ts';
 import t from '../../support/exact-tap.ts';
 import { containing } from '../../support/pattern.ts';
 import { waitFor } from '../../support/wait.ts';

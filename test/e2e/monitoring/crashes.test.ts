@@ -9,7 +9,7 @@ import { waitFor } from '../../support/wait.ts';
 t.setTimeout(300_000);
 
 /** The flags of this application choose how it ends without waiting for its worker to close. */
-const APPLICATION = join(import.meta.dirname, '../../support/e2e/sdk-worker.js');
+const APPLICATION = join(import.meta.dirname, '../../support/e2e/sdk-worker.ts');
 
 t.test('kills of an idle worker raise an alert, and its clean exits do not', async (t) => {
   const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
@@ -61,7 +61,7 @@ async function exitWithFrozenLeader(t: Test, signal: NodeJS.Signals, load: 'idle
   const main = join(temporary(t), 'three-workers.mjs');
   writeFileSync(
     main,
-    `import { Worker } from '${new URL('../../../src/worker/index.js', import.meta.url)}';
+    `import { Worker } from '${new URL('../../../src/worker/index.ts', import.meta.url)}';
     const { QUORATE_MANAGERS, QUORATE_TOKEN: token } = process.env;
     const options = { managers: QUORATE_MANAGERS.split(','), token, dataDir: null };
     let markBusy;
@@ -127,7 +127,7 @@ t.test('a shutdown of which the leader has heard nothing is no crash', async (t)
   writeFileSync(
     main,
     `import { inspect } from 'node:util';
-    import { Worker } from '${new URL('../../../src/worker/index.js', import.meta.url)}';
+    import { Worker } from '${new URL('../../../src/worker/index.ts', import.meta.url)}';
     const { QUORATE_MANAGERS, QUORATE_TOKEN: token } = process.env;
     const managers = QUORATE_MANAGERS.split(',');
     const worker = new Worker({ managers, token, dataDir: ${JSON.stringify(dataDir)}, handlers: { work() {} } });

@@ -132,7 +132,7 @@ t.test(
     t.equal(await targets(), all);
 
     // A new worker has the handler `work`, which fails.
-    const handlers = join(import.meta.dirname, '../../support/e2e/faulty-worker.js');
+    const handlers = join(import.meta.dirname, '../../support/e2e/faulty-worker.ts');
     startCli(t, ['worker', '--handlers', handlers, '--listen-metrics', '127.0.0.1:0'], {
       managers: cluster.local.addresses,
       env: { FAULT: 'broken' },

@@ -10,8 +10,9 @@ import { join } from 'node:path';
 import type { Child } from '../../../src/cli/lib/processes/children.ts';
 import { callUnverified } from '../../../src/client/access/fetch-ca.ts';
 import { withSystemCa } from '../../../src/protocol/token.ts';
+import { CLI } from '../../support/command.ts';
 import { rerunInOwnNetwork } from '../../support/containers/network-node.ts';
-import { CLI, temporary } from '../../support/e2e/cluster.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
 import { BLOCKS, Terminal } from '../../support/e2e/pages.ts';
 import t, { type Test } from '../../support/exact-tap.ts';
 import { LocalCluster } from '../../support/local-cluster.ts';
@@ -218,7 +219,7 @@ async function testCluster(t: Test, site: Site, kind: 'nginx' | 'traefik'): Prom
   // This application keeps three tasks running, and submits others until its stdin ends.
   const app = start(
     t,
-    `${site.inside} ${process.execPath} ${join(import.meta.dirname, 'hosting-user.js')}`,
+    `${site.inside} ${process.execPath} ${join(import.meta.dirname, 'hosting-user.ts')}`,
     tokens,
   );
   await app.untilPrinted(/running/);

@@ -15,8 +15,9 @@ import { text } from 'node:stream/consumers';
 import { MAX_PROXY_SILENCE_MS } from '../../../src/manager/shared/proxy-polls.ts';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
 import { sleep, systemClock } from '../../../src/shared/clock.ts';
+import { CLI } from '../../support/command.ts';
 import { NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.ts';
-import { CLI, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import { TestCluster, temporary } from '../../support/e2e/cluster.ts';
 import {
   NO_HTTPS,
   type Pebble,
@@ -31,7 +32,7 @@ import { waitFor } from '../../support/wait.ts';
 t.setTimeout(0);
 
 const PROXY = 'traefik.proxy';
-const SERVER = join(import.meta.dirname, '../../support/e2e/instance-server.js');
+const SERVER = join(import.meta.dirname, '../../support/e2e/instance-server.ts');
 const POLL_MS = 100;
 
 /** Resolves with the first response that has this body, and a certificate from this Pebble. */

@@ -10,7 +10,7 @@ import { WAIT_MS, waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 
-const SERVER = join(import.meta.dirname, '../../support/e2e/instance-server.js');
+const SERVER = join(import.meta.dirname, '../../support/e2e/instance-server.ts');
 
 t.test('the live site keeps its host', { skip: NO_TRAEFIK, timeout: 0 }, async (t) => {
   const cluster = await TestCluster.start(t, { managers: 1, workers: ['w1'] });

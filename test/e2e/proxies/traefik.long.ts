@@ -7,9 +7,10 @@ import { devNull } from 'node:os';
 import { dirname, join } from 'node:path';
 import type { ServiceDefinition, ServiceEndpoint } from '../../../src/protocol/schemas/services.ts';
 import { sleep, systemClock } from '../../../src/shared/clock.ts';
+import { CLI } from '../../support/command.ts';
 import { NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.ts';
 import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.ts';
-import { CLI, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import { TestCluster, temporary } from '../../support/e2e/cluster.ts';
 import { NO_TRAEFIK, startTraefik } from '../../support/e2e/traefik.ts';
 import t, { type Test } from '../../support/exact-tap.ts';
 import { waitFor } from '../../support/wait.ts';
@@ -17,7 +18,7 @@ import { waitFor } from '../../support/wait.ts';
 t.setTimeout(0);
 
 /** This server responds with its variable VERSION. The version `neverReady` responds with 500. */
-const SERVER = join(import.meta.dirname, '../../support/e2e/instance-server.js');
+const SERVER = join(import.meta.dirname, '../../support/e2e/instance-server.ts');
 const NO_ENGINE = PrivateEngine.missing() ?? false;
 
 const ask = (url: string): Promise<string> =>

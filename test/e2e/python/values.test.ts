@@ -1,4 +1,5 @@
 /** Python gets the order of its keys, its floats and its integers on every path. */
+
 import { execFile } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -7,6 +8,7 @@ import { promisify } from 'node:util';
 import { startAgent } from '../../../src/agent/index.ts';
 import { RULES } from '../../../src/model/versions.ts';
 import { silentLogger } from '../../../src/shared/logger.ts';
+import { CLI } from '../../support/command.ts';
 import { temporary } from '../../support/e2e/cluster.ts';
 import t from '../../support/exact-tap.ts';
 import { packageRoot } from '../../support/package-root.ts';
@@ -138,7 +140,7 @@ t.test('values keep their text between Python clients and handlers', NEEDS_PYTHO
   await send('POST', 'tasks', `{"id": "http", "run": ${run}}`);
   await send('POST', 'schedules', `{"id": "daily", "cron": "0 3 * * *", "task": {"run": ${run}}}`);
   const cli = (...args: string[]) =>
-    promisify(execFile)(process.execPath, [join(packageRoot(), 'dist/bin/quorate.js'), ...args], {
+    promisify(execFile)(process.execPath, [CLI, ...args], {
       env,
     });
   await cli('submit', '--id', 'flag', '--handler', 'show', '--input', input);

@@ -15,7 +15,7 @@ import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(600_000);
 
-const HOOK = new URL('./planted-throws.js', import.meta.url);
+const HOOK = new URL('./planted-throws.ts', import.meta.url);
 const PLANTED = { NODE_OPTIONS: `--import ${HOOK}` };
 const SECRET = 'the-secret-input';
 /**

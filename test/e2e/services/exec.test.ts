@@ -19,8 +19,9 @@ import {
   readUntilClosed,
   startContainerCommand,
 } from '../../../src/worker/executors/docker/command.ts';
+import { CLI } from '../../support/command.ts';
 import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.ts';
-import { CLI, environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import { environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.ts';
 import t, { type Test } from '../../support/exact-tap.ts';
 import { waitFor } from '../../support/wait.ts';
 

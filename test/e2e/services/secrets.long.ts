@@ -14,9 +14,10 @@ import type { LocalManager } from '../../../src/cli/lib/processes/children.ts';
 import type { Route } from '../../../src/protocol/routes/route.ts';
 import { routes } from '../../../src/protocol/routes.ts';
 import type { ServiceView } from '../../../src/protocol/schemas/services.ts';
+import { CLI } from '../../support/command.ts';
 import { NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.ts';
 import { IMAGE, PrivateEngine, REGISTRY } from '../../support/containers/private-engine.ts';
-import { CLI, cli, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import { cli, TestCluster, temporary } from '../../support/e2e/cluster.ts';
 import t, { type Test } from '../../support/exact-tap.ts';
 import { waitFor } from '../../support/wait.ts';
 

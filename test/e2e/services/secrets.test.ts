@@ -10,7 +10,8 @@ import { once } from 'node:events';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Worker } from '../../../src/worker/index.ts';
-import { CLI, cli, environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import { CLI } from '../../support/command.ts';
+import { cli, environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.ts';
 import t from '../../support/exact-tap.ts';
 import { waitFor } from '../../support/wait.ts';
 

@@ -2,7 +2,8 @@
 import { copyFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { CLI, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import { CLI } from '../../support/command.ts';
+import { TestCluster, temporary } from '../../support/e2e/cluster.ts';
 import { BLOCKS } from '../../support/e2e/pages.ts';
 import t from '../../support/exact-tap.ts';
 import { waitFor } from '../../support/wait.ts';
@@ -13,7 +14,7 @@ t.setTimeout(0);
  * This server responds with its variable VERSION, but the version `exits` fails at its start. It
  * becomes unhealthy when SICK_DIR has a file with its instance's id, and exits on /crash.
  */
-const SERVER = join(import.meta.dirname, '../../support/e2e/instance-server.js');
+const SERVER = join(import.meta.dirname, '../../support/e2e/instance-server.ts');
 
 // The subtests share two workers, and several of them continue with the service `api`.
 t.test('services on real workers', { timeout: 0 }, async (t) => {

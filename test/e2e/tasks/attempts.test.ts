@@ -19,7 +19,7 @@ t.test('attempts on real processes', async (t) => {
   const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
   const { client, local } = cluster;
   const directory = temporary(t);
-  const handlers = join(import.meta.dirname, '../../support/e2e/faulty-worker.js');
+  const handlers = join(import.meta.dirname, '../../support/e2e/faulty-worker.ts');
   for (const name of ['broken', 'newer', 'plain', 'threads'])
     startCli(
       t,
@@ -157,7 +157,7 @@ t.test('attempts on real processes', async (t) => {
     for (const [restarts, [flag, signal]] of rounds.entries()) {
       const child = spawn(
         process.execPath,
-        [join(import.meta.dirname, '../../support/e2e/sdk-worker.js'), flag],
+        [join(import.meta.dirname, '../../support/e2e/sdk-worker.ts'), flag],
         {
           env,
         },

@@ -11,7 +11,7 @@ t.setTimeout(0);
  * Both handlers wait for a batch of three tasks. `countBatch` gives each task the size of its batch
  * as the result, and `throwInTimer` throws "out of place" outside its promise.
  */
-const HANDLERS = new URL('./batch-handlers.js', import.meta.url);
+const HANDLERS = new URL('./batch-handlers.ts', import.meta.url);
 
 t.test('batches survive an uncaught error and a failover, and are sent at a stop', async (t) => {
   const cluster = await TestCluster.start(t, {

@@ -46,7 +46,7 @@ class Subject {
     const secrets = temporary(t);
     writeFileSync(join(secrets, 'TOKEN'), 'a-long-secret-value', { mode: 0o600 });
     this.#args = [
-      ...['--handlers', join(import.meta.dirname, 'contract-behaviours.js')],
+      ...['--handlers', join(import.meta.dirname, 'contract-behaviours.ts')],
       ...args,
       ...['--label', `executor=${executor}`, '--secrets', secrets, '--drain-timeout', '0s'],
     ];

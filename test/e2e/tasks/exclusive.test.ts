@@ -24,9 +24,10 @@ import { pipeline } from 'node:stream';
 import type { Child } from '../../../src/cli/lib/processes/children.ts';
 import type { TaskRequest } from '../../../src/protocol/schemas/tasks.ts';
 import { Links } from '../../chaos/links.ts';
+import { CLI } from '../../support/command.ts';
 import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.ts';
 import { childrenOf } from '../../support/e2e/children.ts';
-import { CLI, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import { TestCluster, temporary } from '../../support/e2e/cluster.ts';
 import t, { type Test } from '../../support/exact-tap.ts';
 import { packageRoot } from '../../support/package-root.ts';
 import { waitFor } from '../../support/wait.ts';
@@ -109,7 +110,7 @@ async function startBehindRelay(t: Test, { local }: TestCluster, node: string): 
     t.teardown(() => void server.close());
   }
 
-  const command = [process.execPath, join(import.meta.dirname, 'relay.js'), folder, ...ports];
+  const command = [process.execPath, join(import.meta.dirname, 'relay.ts'), folder, ...ports];
   const relay = spawn('unshare', [
     '--net',
     'sh',

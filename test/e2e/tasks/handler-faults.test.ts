@@ -55,7 +55,7 @@ t.test('a fault in one handler ends only its own attempt', async (t) => {
     t.match(
       task.result && formatErrorChain(task.result),
       how === 'process.exit'
-        ? /called process\.exit\(0\).*handlers\.js/s
+        ? /called process\.exit\(0\).*handlers\.ts/s
         : /out of place|ECONNREFUSED|^timed out/,
       how,
     );
@@ -98,7 +98,7 @@ t.test(
     const task = await waitForState(client, 'holds', 'failed');
     t.match(
       task.result && formatErrorChain(task.result),
-      /blocked the worker's main loop for .*handlers\.js/s,
+      /blocked the worker's main loop for .*handlers\.ts/s,
     );
     t.equal(task.attempts[0]?.outcome, 'timedOut');
     t.match(await local.workers.get('w1')?.exited, { code: 1 });

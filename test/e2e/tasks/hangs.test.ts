@@ -13,7 +13,8 @@ import type { Alert } from '../../../src/model/alert.ts';
 import { sleep, systemClock } from '../../../src/shared/clock.ts';
 import { tryReadFile } from '../../../src/shared/try-read.ts';
 import { isAlive, readProcessKey } from '../../../src/worker/resources/processes.ts';
-import { CLI, environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import { CLI } from '../../support/command.ts';
+import { environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.ts';
 import t, { type Test } from '../../support/exact-tap.ts';
 import { NEEDS_LINUX } from '../../support/linux.ts';
 import { packageRoot } from '../../support/package-root.ts';
@@ -21,7 +22,7 @@ import { WAIT_MS, waitFor } from '../../support/wait.ts';
 
 t.setTimeout(0);
 
-const APP = join(import.meta.dirname, 'hanging-app.js');
+const APP = join(import.meta.dirname, 'hanging-app.ts');
 const SHORT = { timeout: 500, stopTimeout: 100, maxAttempts: 1 };
 const LONG = { timeout: '1h', maxAttempts: 1 };
 /** Twice as long as a native call can last under `SHORT`, or under the application's `maxBlock`. */

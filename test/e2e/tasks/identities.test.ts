@@ -21,7 +21,7 @@ interface Program {
 function start(t: Test, managers: readonly string[], state: string): Program {
   const child = spawn(
     process.execPath,
-    [join(import.meta.dirname, '../../support/e2e/sdk-worker.js')],
+    [join(import.meta.dirname, '../../support/e2e/sdk-worker.ts')],
     {
       stdio: ['ignore', 'ignore', 'pipe'],
       env: { ...process.env, ...environmentFor(managers), QUORATE_DATA_DIR: state },

@@ -10,7 +10,7 @@ import t from '../../support/exact-tap.ts';
 
 t.setTimeout(120_000);
 
-const MODULE = new URL('../../../src/worker/tasks/stdout-relay.js', import.meta.url).href;
+const MODULE = new URL('../../../src/worker/tasks/stdout-relay.ts', import.meta.url).href;
 
 /** Runs the code with a diverted stdout, and returns what it has written to stdout and stderr. */
 async function run(code: string, { closesStdout = false } = {}): Promise<string> {

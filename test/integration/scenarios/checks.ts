@@ -22,7 +22,7 @@ export const listParts: ListParts = () => [
         name: 'breaker',
         what: 'In random situations with broken nodes, the breaker prevents at least a third of the needless failures.',
         guards: ['src/scheduler/nodes', 'src/manager/leadership/nodes/failures.ts'],
-        command: ['node', 'dist/bench/checks/breaker.js'],
+        command: ['node', 'bench/checks/breaker.ts'],
       },
     ],
   },

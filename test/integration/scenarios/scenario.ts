@@ -10,12 +10,12 @@
  *
  * For the figures that a program returns, lower is better too.
  */
+
 import { readdirSync } from 'node:fs';
-import { join } from 'node:path';
-import { pathToFileURL } from 'node:url';
 import type * as Sdk from '../../../src/index.ts';
 import type * as Testing from '../../../src/testing/index.ts';
 import type { WorkerIdentity } from '../../../src/worker/identity.ts';
+import { importFromBuild } from '../../support/other-build.ts';
 import { BACKLOG_QUEUE, LOADS, type Load, STARTS_AT } from './loads.ts';
 
 /** Lower is better for each figure. */
@@ -71,7 +71,7 @@ export interface Application {
 
 /** The scenarios of all files `*.scenarios.ts` in this folder. */
 export async function loadScenarios(): Promise<Scenario[]> {
-  const files = readdirSync(import.meta.dirname).filter((name) => name.endsWith('.scenarios.js'));
+  const files = readdirSync(import.meta.dirname).filter((name) => name.endsWith('.scenarios.ts'));
   const modules = await Promise.all(files.sort().map((name) => import(`./${name}`)));
   return modules.flatMap((module: { scenarios: Scenario[] }) => module.scenarios);
 }
@@ -100,9 +100,8 @@ export const getBound = ({ max, load }: Play, figure: string): number =>
 /** `root` is the folder of a built clone. */
 export async function playScenario(root: string, play: Play): Promise<Figures> {
   const { run, load, hasOwnCluster } = play;
-  const use = (path: string) => import(pathToFileURL(join(root, 'dist/src', path)).href);
-  const sdk: typeof Sdk = await use('index.js');
-  const { createTestCluster }: typeof Testing = await use('testing/index.js');
+  const sdk: typeof Sdk = await importFromBuild(root, 'src/index.ts');
+  const { createTestCluster }: typeof Testing = await importFromBuild(root, 'src/testing/index.ts');
   // No scenario has real I/O, so a handler that is still busy waits for another task or the clock.
   const cluster = await createTestCluster({ now: STARTS_AT, handlerWait: 0 });
 

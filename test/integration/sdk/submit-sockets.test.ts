@@ -69,7 +69,7 @@ t.test('a socket keeps a process running only during a call', async (t) => {
   const program = `
     import { subscribe } from 'node:diagnostics_channel';
     import { mock } from 'node:test';
-    import { QuorateClient } from '${new URL('../../../lib/client.js', import.meta.url)}';
+    import { QuorateClient } from '${new URL('../../../src/client/index.ts', import.meta.url)}';
     const client = new QuorateClient({ managers: ['${base}'] });
     let usedHttp = true;
     subscribe('${REQUEST_CHANNEL}', () => { usedHttp = true; });

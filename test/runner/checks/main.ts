@@ -110,7 +110,9 @@ function findNamedParts(all: readonly Part[]): Part[] {
       refuse(`no part is called ${name}. To see all parts, run make check LIST=1`),
   );
   if (process.env['SEEDS'] && !named.map(chooseMember).some(takesSeeds))
-    refuse(`${names.join(', ')} takes no SEEDS. To run one test file with it, use make test-file`);
+    refuse(
+      `${names.join(', ')} takes no SEEDS. To run one test file with it, run that file with node`,
+    );
   return named;
 }
 

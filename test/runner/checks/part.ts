@@ -105,18 +105,17 @@ export const runTests = (
   { timeoutMinutes = 15, concurrency = 1 } = {},
 ): Command => [
   'node',
-  '--enable-source-maps',
   '--test',
-  '--test-reporter=./dist/test/runner/reporter.js',
+  '--test-reporter=./test/runner/reporter.ts',
   `--test-timeout=${timeoutMinutes * 60_000}`,
   `--test-concurrency=${concurrency}`,
-  ...files.map((file) => `dist/test/${file}.js`),
+  ...files.map((file) => `test/${file}.ts`),
 ];
 
 /** Returns the command that runs a program in `test/`, as in `runProgram('chaos/aging', '8')`. */
 export const runProgram = (file: string, ...args: string[]): Command => [
   'node',
-  `dist/test/${file}.js`,
+  `test/${file}.ts`,
   ...args,
 ];
 

@@ -74,8 +74,8 @@ t.test('each command in the repository names parts and members that exist', asyn
 t.test('each long test file belongs to a part', async (t) => {
   const words = [...new Set(MEMBERS.flatMap(({ command }) => command))];
   t.same(
-    words.filter((word) => word.endsWith('.long.js')).sort(),
-    listTests('long').map((name) => `dist/${name}`),
+    words.filter((word) => word.endsWith('.long.ts')).sort(),
+    listTests('long'),
     'declare each *.long.ts in a checks.ts',
   );
 });
@@ -108,7 +108,7 @@ t.test('each part outside CI guards something, and names only things that exist'
 
   const paths = MEMBERS.flatMap(({ guards = [], command }) => [
     ...guards.filter((guard) => guard !== ALL_PAGES),
-    ...command.filter((word) => /^dist\/.*\.js$/.test(word)),
+    ...command.filter((word) => /^[\w/.-]+\.[jt]s$/.test(word)),
   ]);
   t.same(
     paths.filter((path) => !existsSync(join(packageRoot(), path))),

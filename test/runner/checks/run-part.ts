@@ -119,7 +119,7 @@ function execute(member: Member, seeds: string | undefined, options: PartOptions
   const PATH = `${nodeFolder}${delimiter}${process.env['PATH']}`;
   const child = spawn(program, args, {
     cwd: packageRoot(),
-    env: { ...process.env, ...member.env, PATH, SEEDS: seeds },
+    env: { ...process.env, TEST_PACKAGE: '1', ...member.env, PATH, SEEDS: seeds },
     stdio: ['ignore', 'pipe', 'pipe'],
   });
 

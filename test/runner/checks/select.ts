@@ -1,8 +1,8 @@
 /** Finds the declarations of all parts, and selects the parts of one run. */
-import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { packageRoot } from '../../support/package-root.ts';
+import { listSources } from '../suites.ts';
 import { ALL_PAGES, type ListParts, listMembers, type Part, TIERS } from './part.ts';
 import type { CheckRecord } from './record.ts';
 
@@ -11,11 +11,10 @@ import type { CheckRecord } from './record.ts';
  * because they find most faults and take the least time.
  */
 export async function loadParts(size: 'usual' | 'full'): Promise<Part[]> {
-  const files = ['dist/test', 'dist/bench'].flatMap((folder) =>
-    readdirSync(join(packageRoot(), folder), { recursive: true, encoding: 'utf8' })
-      .filter((path) => /(^|\/)checks\.js$/.test(path))
-      .map((path) => join(packageRoot(), folder, path))
-      .sort((a, b) => a.split('/').length - b.split('/').length || (a < b ? -1 : 1)),
+  const files = ['test', 'bench'].flatMap((folder) =>
+    listSources(`${folder}/**/checks.ts`)
+      .sort((a, b) => a.split('/').length - b.split('/').length)
+      .map((path) => join(packageRoot(), path)),
   );
 
   const parts: Part[] = [];
@@ -34,8 +33,7 @@ export function concerns(part: Part, path: string): boolean {
   if (guards.includes(path)) return true;
   if (PAGE.test(path)) return guards.includes(ALL_PAGES);
 
-  const compiled = `dist/${path.replace(/\.ts$/, '.js')}`;
-  const runsTheFile = listMembers(part).some(({ command }) => command.includes(compiled));
+  const runsTheFile = listMembers(part).some(({ command }) => command.includes(path));
   return (
     part.tier === 'ci' || runsTheFile || guards.some((folder) => path.startsWith(`${folder}/`))
   );

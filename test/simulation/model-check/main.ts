@@ -11,7 +11,7 @@ import { INSIDE, plant } from './planted.ts';
 import { story } from './words.ts';
 import type { Model } from './world.ts';
 
-const USAGE = `usage: node dist/test/simulation/model-check/main.js [--family F,F] [--short | --long] [--states N] [--minutes M] [--bug B] [--budget JSON]
+const USAGE = `usage: node test/simulation/model-check/main.ts [--family F,F] [--short | --long] [--states N] [--minutes M] [--bug B] [--budget JSON]
   --short    budgets of tens of thousands of states; --long: tens of millions
   --states   at most N states in total; a family's unused share goes to the next
   --minutes  at most M minutes`;

@@ -3,7 +3,7 @@
  * Each seed plays one rollout (rollout.ts), in which every job must keep the promises of
  * checker.ts.
  *
- *   node dist/test/simulation/probation/main.js [--good 1000] [--broken 140] [--first-seed 1]
+ *   node test/simulation/probation/main.ts [--good 1000] [--broken 140] [--first-seed 1]
  *   [--only TROUBLE]
  */
 

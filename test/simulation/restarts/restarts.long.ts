@@ -1,6 +1,7 @@
 /** The long form of restarts.slow.test.ts: random calls with many seeds. See ../README.md. */
-import { resolve } from 'node:path';
+
 import t from '../../support/exact-tap.ts';
+import { importFromBuild } from '../../support/other-build.ts';
 import { getSeeds } from '../../support/simulated/seeds.ts';
 import { Coverage, runSeed } from './run.ts';
 
@@ -11,14 +12,22 @@ const ROUNDS = Number(process.env['ROUNDS'] ?? '200');
 /** The folder of an earlier build, which must then apply its cluster versions as this build does. */
 const BASE = process.env['BASE_BUILD'];
 
-const load = (file: string) => import(resolve(BASE ?? '', 'dist/src', file));
 const previousBuild =
   BASE === undefined
     ? undefined
     : {
-        ...(await load('manager/replica/state-machine.js')),
-        ...(await load('manager/replica/digest.js')),
-        ...(await load('model/versions.js')),
+        ...(await importFromBuild<typeof import('../../../src/manager/replica/state-machine.ts')>(
+          BASE,
+          'src/manager/replica/state-machine.ts',
+        )),
+        ...(await importFromBuild<typeof import('../../../src/manager/replica/digest.ts')>(
+          BASE,
+          'src/manager/replica/digest.ts',
+        )),
+        ...(await importFromBuild<typeof import('../../../src/model/versions.ts')>(
+          BASE,
+          'src/model/versions.ts',
+        )),
       };
 
 t.test(`no restart shows in the state, with SEEDS=${SEEDS} ROUNDS=${ROUNDS}`, async (t) => {

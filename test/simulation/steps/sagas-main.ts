@@ -1,7 +1,7 @@
 /*
  * Plays many seeds of sagas.ts, and prints each broken promise.
  *
- *   SEEDS=1..1000 node dist/test/simulation/steps/sagas-main.js
+ *   SEEDS=1..1000 node test/simulation/steps/sagas-main.ts
  */
 
 import { getSeeds } from '../../support/simulated/seeds.ts';

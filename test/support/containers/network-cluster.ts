@@ -1,7 +1,8 @@
 import { writeFileSync } from 'node:fs';
 import { devNull } from 'node:os';
 import { join } from 'node:path';
-import { CLI, TestCluster, temporary } from '../e2e/cluster.ts';
+import { CLI } from '../command.ts';
+import { TestCluster, temporary } from '../e2e/cluster.ts';
 import type { Test } from '../exact-tap.ts';
 import { NetworkNode } from './network-node.ts';
 

@@ -9,16 +9,15 @@ import { join } from 'node:path';
 import { formatExit } from '../../../src/cli/lib/processes/children.ts';
 import { QuorateClient } from '../../../src/client/index.ts';
 import { sleep, systemClock } from '../../../src/shared/clock.ts';
+import { CLI } from '../command.ts';
 import { everyView, readJournals, sameRevision } from '../demo/evidence.ts';
 import { type Evidence, judge, type Verdict } from '../demo/verdict.ts';
 import type { Test } from '../exact-tap.ts';
 import { LocalCluster, type LocalClusterOptions } from '../local-cluster.ts';
-import { packageRoot } from '../package-root.ts';
 import { WAIT_MS, waitFor } from '../wait.ts';
 import { type FetchOptions, fetchWith } from './http.ts';
 
-export const CLI = join(packageRoot(), 'dist/bin/quorate.js');
-const HANDLERS = join(import.meta.dirname, 'handlers.js');
+const HANDLERS = join(import.meta.dirname, 'handlers.ts');
 
 /** The violated guarantees, each with the affected ids. A test expects {}. */
 export function faults(verdict: Verdict): Record<string, readonly string[]> {

@@ -3,11 +3,12 @@ import { spawn } from 'node:child_process';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { devNull } from 'node:os';
 import { join } from 'node:path';
+import { CLI } from '../command.ts';
 import { DOC_PAGES } from '../doc-pages.ts';
 import type { Test } from '../exact-tap.ts';
 import { packageRoot } from '../package-root.ts';
 import { waitFor } from '../wait.ts';
-import { CLI, temporary } from './cluster.ts';
+import { temporary } from './cluster.ts';
 
 export interface Block {
   readonly page: string;

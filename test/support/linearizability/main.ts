@@ -2,12 +2,12 @@ import { readHistory } from './history.ts';
 import { judge } from './judge.ts';
 
 /**
- * Checks a history file: node dist/test/support/linearizability/main.js history.jsonl. Exits with 1
+ * Checks a history file: node test/support/linearizability/main.ts history.jsonl. Exits with 1
  * if it is not linearizable.
  */
 const [path] = process.argv.slice(2);
 if (path === undefined) {
-  process.stderr.write('usage: node dist/test/support/linearizability/main.js HISTORY.jsonl\n');
+  process.stderr.write('usage: node test/support/linearizability/main.ts HISTORY.jsonl\n');
   process.exitCode = 2;
 } else {
   const startedMs = performance.now();

@@ -18,7 +18,7 @@ slow.test(
   "the caller's thread never loads the SDK, and an idle store keeps no process alive",
   async (t) => {
     const script = `
-    import('${new URL('../../../src/backups/store.js', import.meta.url)}').then(async ({ openStore }) => {
+    import('${new URL('../../../src/backups/store.ts', import.meta.url)}').then(async ({ openStore }) => {
       const store = await openStore(${JSON.stringify(ADDRESS)}, ${JSON.stringify(CREDENTIALS)});
       const url = await store.signDownload('key');
       const loaded = Object.keys(require.cache).filter((path) => /@aws-sdk|@smithy/.test(path));

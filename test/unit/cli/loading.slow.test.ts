@@ -14,12 +14,12 @@ import t, { type Test } from '../../support/exact-tap.ts';
 import { packageRoot } from '../../support/package-root.ts';
 
 const root = packageRoot();
-const MAIN = join(root, 'dist/src/cli/main.js');
+const MAIN = join(root, 'src/cli/main.ts');
 /** The discard port, where nothing listens. */
 const NOBODY = 'http://127.0.0.1:9';
 
 interface Loaded {
-  /** Our own files, such as src/cli/main.js. */
+  /** Our own files, such as src/cli/main.ts. */
   readonly files: readonly string[];
   readonly packages: readonly string[];
 }
@@ -43,7 +43,7 @@ async function loadedBy(t: Test, args: readonly string[]): Promise<Loaded> {
       if (!url.startsWith('file:')) continue;
       const path = relative(root, fileURLToPath(url));
       const found = /node_modules\/((?:@[^/]+\/)?[^/]+)/.exec(path);
-      if (found === null) files.add(relative('dist', path));
+      if (found === null) files.add(path);
       else packages.add(found[1] as string);
     }
   }
@@ -54,14 +54,14 @@ t.test('--version and --help load one file besides the entry point, and no packa
   for (const flag of ['--version', '-V'])
     t.strictSame(
       await loadedBy(t, [flag]),
-      { files: ['src/cli/main.js', 'src/shared/package.js'], packages: [] },
+      { files: ['src/cli/main.ts', 'src/shared/package.ts'], packages: [] },
       flag,
     );
 
   for (const flag of ['--help', 'help'])
     t.strictSame(
       await loadedBy(t, [flag]),
-      { files: ['src/cli/commands.js', 'src/cli/main.js'], packages: [] },
+      { files: ['src/cli/commands.ts', 'src/cli/main.ts'], packages: [] },
       flag,
     );
 });
@@ -71,7 +71,7 @@ t.test('--version and --help load one file besides the entry point, and no packa
  * request schemas.
  */
 const SERVER_MODULES =
-  /^(?:src\/(?:manager|worker(?!\/executors\/signals\.js)|scheduler|dashboard)|storage(?!\/files\.js)|raft)\/|^src\/protocol\/(?:http|schemas)\.js$/;
+  /^(?:src\/(?:manager|worker(?!\/executors\/signals\.ts)|scheduler|dashboard)|storage(?!\/files\.ts)|raft)\/|^src\/protocol\/(?:http|schemas)\.ts$/;
 
 /** Commands that call a cluster, and the only packages that each may load. */
 const CLIENT_COMMANDS = [
@@ -89,7 +89,7 @@ for (const [verb, ...more] of CLIENT_COMMANDS)
   t.test(`${verb} loads only the client and its output code`, async (t) => {
     const loaded = await loadedBy(t, [verb as string, '--request-timeout', '1ms', ...more]);
 
-    t.ok(loaded.files.includes('src/client/transport/http-call.js'), 'it tried to send a request');
+    t.ok(loaded.files.includes('src/client/transport/http-call.ts'), 'it tried to send a request');
     // The token's file is read with @exodus/bytes, of which the bundle has one small function.
     const makesIds = verb === 'submit' || verb === 'run';
     t.strictSame(loaded.packages, ['@exodus/bytes', 'commander', ...(makesIds ? ['uuid'] : [])]);

@@ -1,17 +1,17 @@
 /** What the user sees when the cluster cannot be reached. */
+
 import { spawn } from 'node:child_process';
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { getAgentFolder, writeAccess } from '../../../src/agent/files.ts';
 import { withClient } from '../../../src/cli/lib/command.ts';
+import { CLI } from '../../support/command.ts';
 import t from '../../support/exact-tap.ts';
-import { packageRoot } from '../../support/package-root.ts';
 
 t.test('a command that finds no leader says so while it retries', async (t) => {
-  const main = join(packageRoot(), 'dist/bin/quorate.js');
   const child = spawn(
     process.execPath,
-    [main, 'tasks', '--request-timeout', '1h', '--managers', 'http://127.0.0.1:9'],
+    [CLI, 'tasks', '--request-timeout', '1h', '--managers', 'http://127.0.0.1:9'],
     { stdio: ['ignore', 'ignore', 'pipe'] },
   );
   t.teardown(() => child.kill('SIGKILL'));

@@ -1,4 +1,5 @@
 /** Checks the files for Kubernetes and containers in deploy/, without starting a container. */
+
 import { execFileSync } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -7,6 +8,7 @@ import { parseAllDocuments } from 'yaml';
 import { parseManagerOptions } from '../../../src/manager/options.ts';
 import { computeHeapCapacity } from '../../../src/manager/shared/heap-capacity.ts';
 import { resolveEnv } from '../../e2e/deploy/pod-env.ts';
+import { CLI } from '../../support/command.ts';
 import t from '../../support/exact-tap.ts';
 import { packageRoot } from '../../support/package-root.ts';
 
@@ -21,11 +23,10 @@ t.test('workers in Kubernetes run programs only after an opt-in', async (t) => {
 
   const shipped = resolveEnv(env, { 'metadata.namespace': 'default', 'status.podIP': '127.0.0.1' });
   const check = (env: NodeJS.ProcessEnv): string =>
-    execFileSync(
-      process.execPath,
-      [join(packageRoot(), 'dist/bin/quorate.js'), 'config', 'check', '--for', 'worker'],
-      { env, encoding: 'utf8' },
-    );
+    execFileSync(process.execPath, [CLI, 'config', 'check', '--for', 'worker'], {
+      env,
+      encoding: 'utf8',
+    });
 
   t.match(check(shipped), /runs nothing/);
   t.match(check({ ...shipped, QUORATE_ALLOW: 'exec' }), /runs programs/);

@@ -5,7 +5,7 @@ import t from '../../support/exact-tap.ts';
 t.test('examples/counter: it runs, and its servers agree', (t) => {
   const output = execFileSync(
     process.execPath,
-    [join(import.meta.dirname, '../../../examples/counter.js')],
+    [join(import.meta.dirname, '../../../examples/counter.ts')],
     { encoding: 'utf8', timeout: 300_000 },
   );
 

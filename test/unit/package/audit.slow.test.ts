@@ -30,7 +30,7 @@ t.test(
     await once(registry, 'listening');
 
     const audit = promisify(execFile)(process.execPath, [
-      join(packageRoot(), 'dist/src/build/audit.js'),
+      join(packageRoot(), 'src/build/audit.ts'),
       `--registry=http://127.0.0.1:${(registry.address() as AddressInfo).port}`,
       ...['--noproxy=127.0.0.1', '--cache=.cache', '--no-update-notifier'],
     ]);

@@ -13,7 +13,7 @@ const { name, version, files, scripts } = JSON.parse(
 );
 
 /** The build only does what the real build does last, and writes the command. */
-const MAKEFILE = `packable:
+const MAKEFILE = `build:
 \techo building
 \tcp '${MARK_OF_BUILD}' ${GUARD}
 \tmkdir -p dist/bin && touch dist/bin/quorate.js
@@ -57,7 +57,7 @@ t.test('a clone that has not been built cannot be packed', async (t) => {
 });
 
 t.test('a build that fails stops npm pack, but not the installation of dependencies', async (t) => {
-  const npm = createClone(t, { makefile: 'packable:\n\techo the build is broken; false\n' });
+  const npm = createClone(t, { makefile: 'build:\n\techo the build is broken; false\n' });
 
   t.equal(npm('install').status, 0);
   t.equal(npm('ci', '--omit=dev').status, 0);

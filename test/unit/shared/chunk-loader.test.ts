@@ -7,7 +7,7 @@ import { nameChunk } from '../../../src/build/chunk-names.ts';
 import t, { type Test } from '../../support/exact-tap.ts';
 import { packageRoot } from '../../support/package-root.ts';
 
-const LOADER = new URL('../../../src/shared/chunk-loader.js', import.meta.url).href;
+const LOADER = new URL('../../../src/shared/chunk-loader.ts', import.meta.url).href;
 
 /** A package whose command prints what its chunk exports. */
 function createPackage(t: Test, source: string) {
@@ -68,6 +68,6 @@ t.test('a chunk can still import modules at every start', async (t) => {
 });
 
 t.test('a chunk is named after its sources and the release', async (t) => {
-  const id = join(packageRoot(), 'dist/src/client/tasks/check-input.js');
+  const id = join(packageRoot(), 'src/client/tasks/check-input.ts');
   t.equal(nameChunk('check-input', [id], '1.2.3'), 'client-check-input.1.2.3.cjs');
 });

@@ -8,7 +8,7 @@ const MEBI = 1 << 20;
 t.test(
   'heaps hold what docs/operations/sizing.md says, whatever the young generation takes',
   async (t) => {
-    const url = new URL('../../../src/shared/heap-size.js', import.meta.url);
+    const url = new URL('../../../src/shared/heap-size.ts', import.meta.url);
     const script = `import("${url}").then((heap) => console.log(String(heap.getOldSpaceBytes())))`;
     const getCapacityMiB = (NODE_OPTIONS: string, ...flags: string[]): number =>
       computeHeapCapacity(
@@ -26,7 +26,7 @@ t.test(
 );
 
 t.test("a manager's thread holds as large a backlog as its process would", async (t) => {
-  const url = new URL('../../../src/shared/heap-size.js', import.meta.url);
+  const url = new URL('../../../src/shared/heap-size.ts', import.meta.url);
   // The script prints the old space of its process, and then of a thread with a manager's limits.
   const print = 'console.log(String(heap.getOldSpaceBytes()))';
   const script = `import("${url}").then((heap) => {

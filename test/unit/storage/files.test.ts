@@ -64,7 +64,7 @@ t.test(
   async (t) => {
     const { directory, path } = createFile();
     const trace = join(root, 'trace');
-    const module = pathToFileURL(join(packageRoot(), 'dist/storage/files.js'));
+    const module = pathToFileURL(join(packageRoot(), 'storage/files.ts'));
     const script = `import(${JSON.stringify(module)}).then(async (files) => {
       const path = process.argv[1];
       files.replaceFileSync(path, 'a');

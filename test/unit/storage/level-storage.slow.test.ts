@@ -439,7 +439,7 @@ t.test('a database that another process has open is never moved aside', async (t
   const owner = spawn(process.execPath, [
     '--input-type=module',
     '-e',
-    `import { openLevelStorage } from ${JSON.stringify(new URL('../../../storage/level-storage.js', import.meta.url).href)};
+    `import { openLevelStorage } from ${JSON.stringify(new URL('../../../storage/level-storage.ts', import.meta.url).href)};
      const storage = await openLevelStorage({ ...${JSON.stringify(OPTIONS)}, randomIncarnation: () => '', directory: ${JSON.stringify(directory)} });
      process.stdin.on('data', () => storage.close().then(() => process.exit(0)));
      console.log('open');`,
@@ -469,8 +469,8 @@ t.test(
     // until the `first` error. Then it frees the space, tries a `second` write, and reopens.
     const script = `
     import { closeSync, openSync, rmSync, writeSync } from 'node:fs';
-    import { openLevelStorage } from ${JSON.stringify(new URL('../../../storage/level-storage.js', import.meta.url).href)};
-    import { batch, entry, hard, OPTIONS, readAll } from ${JSON.stringify(new URL('../../support/storage/builders.js', import.meta.url).href)};
+    import { openLevelStorage } from ${JSON.stringify(new URL('../../../storage/level-storage.ts', import.meta.url).href)};
+    import { batch, entry, hard, OPTIONS, readAll } from ${JSON.stringify(new URL('../../support/storage/builders.ts', import.meta.url).href)};
     const open = () => openLevelStorage({ ...OPTIONS, directory: ${JSON.stringify(join(path, 'disk', 'd'))} });
     const filler = ${JSON.stringify(join(path, 'disk', 'filler'))};
     let storage = await open();

@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process';
 import t from '../../support/exact-tap.ts';
 
-const locate = (path: string) => JSON.stringify(import.meta.resolve(`../../../src/${path}.js`));
+const locate = (path: string) => JSON.stringify(import.meta.resolve(`../../../src/${path}.ts`));
 
 t.test('a worker that takes its system for macOS claims only the isolation group', async (t) => {
   const program = `

@@ -226,7 +226,7 @@ t.test('of many contenders for the lock of a killed process, one wins', async (t
   // The lock uses a socket, and this path is longer than the address of a socket may be.
   const path = join(folder(t), 'long'.repeat(40), 'lock');
   const program = `
-    const { lockFolder } = await import('${import.meta.resolve('../../../system/folder-lock.js')}');
+    const { lockFolder } = await import('${import.meta.resolve('../../../system/folder-lock.ts')}');
     await lockFolder('${path}');
     process.kill(process.pid, 'SIGKILL');`;
   t.equal(spawnSync(process.execPath, ['--input-type=module', '-e', program]).signal, 'SIGKILL');

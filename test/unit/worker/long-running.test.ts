@@ -16,7 +16,7 @@ const DAY_MS = 86_400_000;
 t.test('the output of finished attempts takes no more memory than its limit', async (t) => {
   // The program prints the MiB that remain in use after each of three workloads. The limit is 4
   // MiB.
-  const host = join(import.meta.dirname, 'logs-host.js');
+  const host = join(import.meta.dirname, 'logs-host.ts');
   const output = execFileSync(process.execPath, ['--expose-gc', host, folder(t)]);
   const figures = Object.entries<number>(JSON.parse(String(output)));
   t.equal(figures.length, 3);

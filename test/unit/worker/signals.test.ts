@@ -5,7 +5,7 @@ import { text } from 'node:stream/consumers';
 import t from '../../support/exact-tap.ts';
 import { NEEDS_LINUX } from '../../support/linux.ts';
 
-const SIGNALS_MODULE = new URL('../../../src/worker/signals.js', import.meta.url);
+const SIGNALS_MODULE = new URL('../../../src/worker/signals.ts', import.meta.url);
 
 /** Runs the application beside a fake worker, sends it SIGHUP, and tells how the process has ended. */
 async function hangUp(application: string) {

@@ -1,9 +1,5 @@
-import { join } from 'node:path';
 import { isWindows } from '../../../../system/platform.ts';
-import { packageRoot } from '../../../shared/package.ts';
-
-/** The folder of the demo's handlers and of the program of its services. */
-export const DEMO_DIRECTORY = join(packageRoot(), 'dist/src/cli/lib/demo');
+import { locateModule } from '../../../shared/package.ts';
 
 /** The node of the demo that pretends to have a full disk. */
 export const BROKEN_NODE = 'worker-7d9f8c6b5-x2k4p';
@@ -26,11 +22,13 @@ export const DEMO_WORKERS: ReadonlyMap<string, readonly string[]> = new Map([
 ]);
 
 function worker(node: string, zone: string, ...more: string[]): [string, string[]] {
-  const handlers = node === BROKEN_NODE ? 'broken-worker.js' : 'healthy-worker.js';
+  const handlers = locateModule(
+    `src/cli/lib/demo/${node === BROKEN_NODE ? 'broken' : 'healthy'}-worker.ts`,
+  );
   return [
     node,
     [
-      ...['--handlers', join(DEMO_DIRECTORY, handlers), '--allow', isWindows ? 'handlers' : 'exec'],
+      ...['--handlers', handlers, '--allow', isWindows ? 'handlers' : 'exec'],
       ...['--cpu', '4', '--memory', '8GiB', '--slots', '10'],
       ...['--label', `zone=eu-west-1${zone}`, '--label', 'pool=general'],
       ...more,

@@ -1,10 +1,12 @@
 /** What the demo submits. demo.ts decides when. */
+import { basename, dirname } from 'node:path';
 import { isWindows } from '../../../../system/platform.ts';
 import type { QuorateClient } from '../../../client/index.ts';
 import type { Manifest, ServiceDefinition } from '../../../protocol/schemas/services.ts';
 import type { TaskRequest } from '../../../protocol/schemas/tasks.ts';
-import { DEMO_DIRECTORY } from './machines.ts';
+import { locateModule } from '../../../shared/package.ts';
 
+const SERVER = locateModule('src/cli/lib/demo/server.ts');
 const CUSTOMERS = ['acme', 'globex', 'initech', 'umbrella', 'hooli'];
 const PEOPLE = ['ann', 'bo', 'carla', 'dev', 'emil', 'fatima', 'gus'];
 const TEMPLATES = ['welcome', 'receipt', 'password-reset'];
@@ -24,8 +26,8 @@ const handlerRun = (name: string, input: unknown = null) => ({
 const retention = { succeeded: '30m', failed: '2h', cancelled: '2h' };
 
 export const service = (version: string, env: Record<string, string> = {}): ServiceDefinition => ({
-  command: [process.execPath, 'server.js'],
-  cwd: DEMO_DIRECTORY,
+  command: [process.execPath, basename(SERVER)],
+  cwd: dirname(SERVER),
   env: { RELEASE: version, ...env },
   replicas: 2,
   resources: { cpu: 0.25, memory: '256MiB' },

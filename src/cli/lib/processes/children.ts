@@ -7,10 +7,9 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { isWindows } from '../../../../system/platform.ts';
 import { systemClock } from '../../../shared/clock.ts';
-import { packageRoot } from '../../../shared/package.ts';
+import { commandPath } from '../../../shared/package.ts';
 import { tryParseObject } from '../../../shared/try-read.ts';
 
-export const MAIN = join(packageRoot(), 'dist/bin/quorate.js');
 const MAX_STDERR_LINES = 40;
 
 export interface ChildExit {
@@ -52,7 +51,7 @@ export class Child {
     } = {},
   ) {
     this.name = name;
-    const { nodeArgs = [], main = MAIN } = options;
+    const { nodeArgs = [], main = commandPath() } = options;
     this.#process = spawn(process.execPath, [...nodeArgs, main, ...args], {
       stdio: ['pipe', 'pipe', 'pipe'],
       detached: true,

@@ -122,7 +122,7 @@ const ASCII = /^[ -~…]*$/;
 const MAX_MEASURED_LENGTH = 2048;
 /** The Unicode libraries slow down the start, so they are loaded only for text beyond ASCII. */
 const require = createRequire(import.meta.url);
-const loadWideText = () => require('./wide-text.js') as typeof import('./wide-text.ts');
+const loadWideText = () => require('./wide-text.ts') as typeof import('./wide-text.ts');
 
 /** The width of `text` in terminal cells, without colours. */
 function displayWidth(text: string): number {

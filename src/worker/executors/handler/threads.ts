@@ -336,7 +336,7 @@ class HandlerThread {
   constructor(module: URL, loadsImports: boolean, logger: Logger, listener: ThreadListener) {
     this.#logger = logger;
     this.#listener = listener;
-    this.#thread = startThread('executors/handler/handler-thread.js', {
+    this.#thread = startThread('executors/handler/handler-thread.ts', {
       workerData: module.href,
       name: 'quorate-handlers',
       loadsImports,

@@ -50,7 +50,7 @@ export async function startShop(t: Test, browser: Browser): Promise<Shop> {
     managerArgs: ['--lease', '1m', '--tick', '100ms'],
     workers: ['worker-1', 'worker-2', 'worker-3', 'worker-4'],
     workerArgs: [
-      ...['--handlers', join(import.meta.dirname, 'handlers.js'), '--allow', 'exec'],
+      ...['--handlers', join(import.meta.dirname, 'handlers.ts'), '--allow', 'exec'],
       ...['--cpu', '4', '--memory', '8GiB', '--slots', '16', '--label', 'zone=eu-west-1a'],
       ...['--drain-timeout', '0s'],
     ],

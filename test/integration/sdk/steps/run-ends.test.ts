@@ -120,7 +120,7 @@ slow.test(
   'an unhandled suspension reaches no listener of the process, but other errors do',
   async (t) => {
     const program = `
-    import { createTestCluster } from '${new URL('../../../../src/testing/index.js', import.meta.url)}';
+    import { createTestCluster } from '${new URL('../../../../src/testing/index.ts', import.meta.url)}';
     process.on('unhandledRejection', (error) => console.log(error.message));
     const main = async (_, { step }) => {
       const call = async (name) => step(name, ({ attempt }) => attempt > 1 || Promise.reject(1));

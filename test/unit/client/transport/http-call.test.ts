@@ -324,7 +324,7 @@ t.test('a handshake keeps the process running only while a call waits for it', a
   // Fake timers keep no process running, and they never end the handshake with the mute server.
   const program = `
     import { mock } from 'node:test';
-    import { createHttpTransport } from '${new URL('../../../../src/client/transport/http-call.js', import.meta.url)}';
+    import { createHttpTransport } from '${new URL('../../../../src/client/transport/http-call.ts', import.meta.url)}';
     mock.timers.enable({ apis: ['setTimeout'] });
     const transport = createHttpTransport({ trust: async () => ({}) });
     const call = (address, options) =>

@@ -80,7 +80,7 @@ t.test(
   'a sealed sandbox has devices even if its worker may not create any',
   { skip },
   async (t) => {
-    const module = new URL('../../../../src/worker/backups/sandbox.js', import.meta.url);
+    const module = new URL('../../../../src/worker/backups/sandbox.ts', import.meta.url);
     const worker = `
     import { execFileSync } from 'node:child_process';
     import { openSandbox } from '${module}';

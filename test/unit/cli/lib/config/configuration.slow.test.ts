@@ -2,6 +2,7 @@
  * Every setting of managers and workers means the same as a flag, in the environment and in the
  * file.
  */
+
 import { spawnSync } from 'node:child_process';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { devNull, tmpdir } from 'node:os';
@@ -18,8 +19,8 @@ import {
 import { readSettings } from '../../../../../src/cli/lib/config/file.ts';
 import { prepareDirectory } from '../../../../../src/manager/bootstrap/prepare.ts';
 import { nearest } from '../../../../../src/protocol/did-you-mean.ts';
+import { CLI } from '../../../../support/command.ts';
 import t, { type Test } from '../../../../support/exact-tap.ts';
-import { packageRoot } from '../../../../support/package-root.ts';
 import { containing } from '../../../../support/pattern.ts';
 
 const folder = mkdtempSync(join(tmpdir(), 'quorate-config-'));
@@ -247,14 +248,10 @@ function quorate(
   const inheritedEnv = Object.fromEntries(
     Object.entries(process.env).filter(([name]) => !name.startsWith('QUORATE_')),
   );
-  const { status, stdout, stderr } = spawnSync(
-    process.execPath,
-    [join(packageRoot(), 'dist/bin/quorate.js'), ...args],
-    {
-      encoding: 'utf8',
-      env: { ...inheritedEnv, ...env },
-    },
-  );
+  const { status, stdout, stderr } = spawnSync(process.execPath, [CLI, ...args], {
+    encoding: 'utf8',
+    env: { ...inheritedEnv, ...env },
+  });
   t.comment(stdout, stderr);
   return { status, stdout, stderr };
 }

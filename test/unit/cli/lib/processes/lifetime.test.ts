@@ -6,7 +6,7 @@ import { waitUntil } from '../../../../support/wait.ts';
 
 t.setTimeout(200_000);
 
-const HOST = join(import.meta.dirname, 'lifetime-host.js');
+const HOST = join(import.meta.dirname, 'lifetime-host.ts');
 
 /** Starts lifetime-host.ts with the given command, which prints its pid and its stop signal. */
 async function serve(

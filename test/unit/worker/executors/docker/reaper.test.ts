@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t from '../../../../support/exact-tap.ts';
 
-const MODULE = new URL('../../../../../src/worker/executors/docker/reaper.js', import.meta.url);
+const MODULE = new URL('../../../../../src/worker/executors/docker/reaper.ts', import.meta.url);
 
 t.test(
   'the containers of a killed worker are removed without any program on the PATH',

@@ -252,7 +252,7 @@ slow.test('real control groups limit programs to the resources that they request
     service.memory,
     service.cpu,
   ];
-  const script = `import { ownLimits } from '${pathToFileURL(join(packageRoot(), 'dist/src/worker/resources/cgroups.js')).href}'; console.log(JSON.stringify(ownLimits()))`;
+  const script = `import { ownLimits } from '${pathToFileURL(join(packageRoot(), 'src/worker/resources/cgroups.ts')).href}'; console.log(JSON.stringify(ownLimits()))`;
   t.same(
     JSON.parse(
       execFileSync('/bin/sh', [...inside, process.execPath, script], { encoding: 'utf8' }),
@@ -272,7 +272,7 @@ slow.test('real control groups limit programs to the resources that they request
   const host = spawn(
     process.execPath,
     [
-      join(packageRoot(), 'dist/test/unit/worker/executors/exec/limits-host.js'),
+      join(packageRoot(), 'test/unit/worker/executors/exec/limits-host.ts'),
       service.memory,
       service.cpu,
     ],

@@ -138,7 +138,7 @@ for (const isolation of ['namespace', 'tree', 'group'] as const satisfies readon
     const host = spawn(
       process.execPath,
       [
-        join(import.meta.dirname, 'exec-host.js'),
+        join(import.meta.dirname, 'exec-host.ts'),
         isolation,
         'echo one that ends',
         // A program with a file in its scratch directory.

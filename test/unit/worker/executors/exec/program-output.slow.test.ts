@@ -248,7 +248,7 @@ t.test('programs have the soft limit on open files that the worker was started w
   const dir = folder(t);
   const worker = [
     process.execPath,
-    join(import.meta.dirname, 'exec-host.js'),
+    join(import.meta.dirname, 'exec-host.ts'),
     'tree',
     `ulimit -S -n > ${dir}/soft; ulimit -H -n > ${dir}/hard`,
   ];

@@ -92,7 +92,7 @@ t.test(
         'ulimit -n 200; exec "$@"',
         'sh',
         process.execPath,
-        join(import.meta.dirname, 'reaper-host.js'),
+        join(import.meta.dirname, 'reaper-host.ts'),
       ],
       {
         stdio: ['ignore', 'pipe', 'inherit'],

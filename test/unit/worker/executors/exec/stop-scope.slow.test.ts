@@ -22,7 +22,7 @@ import { folder, launcher, written } from '../../../../support/worker/programs.t
 
 t.setTimeout(0);
 const STOP_SCOPE = new URL(
-  '../../../../../src/worker/executors/exec/stop-scope.js',
+  '../../../../../src/worker/executors/exec/stop-scope.ts',
   import.meta.url,
 );
 /** So long that a test fails before any process is killed. */

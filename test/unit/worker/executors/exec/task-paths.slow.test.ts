@@ -40,7 +40,7 @@ async function runAll(
 
   const host = spawn(
     process.execPath,
-    [join(import.meta.dirname, 'run-host.js'), isolation, user, JSON.stringify(runs)],
+    [join(import.meta.dirname, 'run-host.ts'), isolation, user, JSON.stringify(runs)],
     // A worker that blocks is killed, and has printed nothing.
     { cwd, stdio: ['ignore', 'pipe', 'inherit', ...extra], timeout: 60_000, killSignal: 'SIGKILL' },
   );

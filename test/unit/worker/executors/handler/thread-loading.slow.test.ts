@@ -22,7 +22,7 @@ async function open(t: Test, threads: number) {
   const folder = mkdtempSync(join(tmpdir(), 'quorate-loading-'));
   t.teardown(() => rmSync(folder, { recursive: true, force: true }));
   const file = join(folder, 'import');
-  const handlers = new URL('./loading-handlers.js', import.meta.url);
+  const handlers = new URL('./loading-handlers.ts', import.meta.url);
   handlers.searchParams.set('file', file);
 
   const { clock, cluster, worker, logged } = await setUp(t, { handlers, threads });

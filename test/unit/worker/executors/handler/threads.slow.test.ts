@@ -25,7 +25,7 @@ import t, { type Test } from '../../../../support/exact-tap.ts';
 import { ManualClock, settle } from '../../../../support/manual-clock.ts';
 import { assignment, handler } from '../../../../support/worker/helpers.ts';
 
-const MODULE = new URL('./thread-handlers.js', import.meta.url);
+const MODULE = new URL('./thread-handlers.ts', import.meta.url);
 
 /** A pool of threads. `start` begins an attempt, and `run` also waits for its outcome. */
 function open(t: Test, threads: number, module = MODULE, clock: Clock = systemClock) {
@@ -204,7 +204,7 @@ t.test('an invalid module and invalid options are rejected', async (t) => {
     /could not be loaded: .*nowhere/,
   );
   await t.rejects(
-    open(t, 1, new URL('../../../../support/worker/helpers.js', import.meta.url)).executor.handlers,
+    open(t, 1, new URL('../../../../support/worker/helpers.ts', import.meta.url)).executor.handlers,
     /not defineHandlers/,
   );
 

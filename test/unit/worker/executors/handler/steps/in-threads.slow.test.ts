@@ -22,7 +22,7 @@ t.test('steps in a thread outlast a failover, and store no secret', async (t) =>
   const secrets = join(cluster.root, 'secrets');
   mkdirSync(secrets, { mode: 0o700 });
   writeFileSync(join(secrets, 'KEY'), 'a-long-secret-value', { mode: 0o600 });
-  const handlers = new URL('./step-handlers.js', import.meta.url);
+  const handlers = new URL('./step-handlers.ts', import.meta.url);
   const options = { managers, handlers, threads: 1, secrets, dataDir: null, logger: silentLogger };
   const worker = cluster.closing(new Worker({ nodeId: 'w', ...options }));
   await worker.start();
@@ -98,7 +98,7 @@ t.test('steps in a thread outlast a failover, and store no secret', async (t) =>
 t.test('a thread of a closing worker leaves the last retry to another worker', async (t) => {
   const cluster = await InProcessCluster.open(t, 1);
   const options = { managers: [cluster.addressOf(1)], dataDir: null, logger: silentLogger };
-  const handlers = new URL('./step-handlers.js', import.meta.url);
+  const handlers = new URL('./step-handlers.ts', import.meta.url);
   const old = cluster.closing(new Worker({ nodeId: 'old', handlers, threads: 1, ...options }));
   await old.start();
   const client = cluster.closing(new QuorateClient({ managers: options.managers }));
@@ -124,7 +124,7 @@ t.test(
   'instanceof works between the copies of the package in a worker and its handlers',
   async (t) => {
     // The query makes Node.js load the module a second time.
-    const url = new URL('../../../../../../src/worker/executors/errors.js?copy', import.meta.url);
+    const url = new URL('../../../../../../src/worker/executors/errors.ts?copy', import.meta.url);
     const copy = await import(url.href);
     const stopped = new StoppedError('cancelled', 'cancelled');
 
@@ -144,7 +144,7 @@ t.test('a stream from a thread outlasts a failover, and carries no secret', asyn
   const secrets = join(cluster.root, 'secrets');
   mkdirSync(secrets, { mode: 0o700 });
   writeFileSync(join(secrets, 'KEY'), 'a-long-secret-value', { mode: 0o600 });
-  const handlers = new URL('./step-handlers.js', import.meta.url);
+  const handlers = new URL('./step-handlers.ts', import.meta.url);
   const options = { managers, handlers, threads: 1, secrets, dataDir: null, logger: silentLogger };
   await cluster.closing(new Worker({ nodeId: 'w', ...options })).start();
   const client = cluster.closing(new QuorateClient({ managers, requestTimeout: '2m' }));

@@ -113,6 +113,7 @@ const REPLACED: Record<string, string> = {
     export const packageRoot = () => dirname(dirname(__dirname));
     export const commandPath = () => join(packageRoot(), 'dist/bin/quorate.js');
     export const locateModule = (path) => join(packageRoot(), 'dist', path.replace(/ts$/, 'js'));
+    export const isWorkerSource = () => false;
     export const packageName = () => '${packageName()}';
     export const packageVersion = () => '${version}';`,
   'src/backups/start-age-thread.ts': `

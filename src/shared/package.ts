@@ -20,6 +20,11 @@ export const commandPath = (): string => join(packageRoot(), 'src/cli/main.ts');
  */
 export const locateModule = (path: `${string}.ts`): string => join(packageRoot(), path);
 
+const WORKER_SOURCES = new URL('../worker/', import.meta.url).href;
+
+/** Whether a file in a stack trace is the worker's own code, in a clone that runs its sources. */
+export const isWorkerSource = (url: string): boolean => url.startsWith(WORKER_SOURCES);
+
 /** The name under which npm knows this package. The command is `quorate` under any name. */
 export const packageName = (): string => readField('name');
 

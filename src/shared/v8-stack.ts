@@ -1,14 +1,15 @@
 import type { StackFrame } from '../model/task.ts';
+import { isWorkerSource } from './package.ts';
 
 /** Captures `f (a.js:1:2)` in a line such as `    at async f (a.js:1:2)`. */
 const FRAME = /^ {4}at (?:async )?(.*?)(?: \{)?$/gm;
 /**
  * Files that are not the user's code. The alternatives match, in order: the runtime's own modules
- * and evaluated code, installed packages, and the worker's executors and the bundles in a checkout of
+ * and evaluated code, installed packages, and the bundles in a checkout of
  * Quorate itself.
  */
 const NOT_USER_FILE =
-  /^(?:node:|internal[\\/]|ext:|bun:|wasm:|eval at )|[\\/]node_modules[\\/]|\/src\/worker\/executors\/|\/dist\/(?:bin|lib)\/(?:quorate|handler-thread|[a-z-]+-[A-Z0-9]{8})\.c?js$/;
+  /^(?:node:|internal[\\/]|ext:|bun:|wasm:|eval at )|[\\/]node_modules[\\/]|\/dist\/(?:bin|lib)\/(?:quorate|handler-thread|[a-z-]+-[A-Z0-9]{8})\.c?js$/;
 
 /**
  * The frames in a stack of V8, innermost first. Other lines are ignored, and so is the brace with
@@ -31,6 +32,6 @@ function parseFrame(call: string): StackFrame {
     file,
     line: line === undefined ? null : Number(line),
     column: column === undefined ? null : Number(column),
-    isUser: position !== null && !NOT_USER_FILE.test(file),
+    isUser: position !== null && !NOT_USER_FILE.test(file) && !isWorkerSource(file),
   };
 }

@@ -8,6 +8,7 @@ import { cpSync, existsSync, mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { mock } from 'node:test';
+import { logIndex } from '../../../raft/index.ts';
 import { applyBatch } from '../../../src/cluster/commands/apply.ts';
 import { encodeBatch } from '../../../src/cluster/commands/command-batch.ts';
 import type { CommandBatch } from '../../../src/model/command.ts';
@@ -83,7 +84,10 @@ async function startOldManager(directory: string) {
   const manager = await startManager(config, {
     logger: silentLogger,
     clock: { ...systemClock, wallMs: () => 1 },
-    first: { bootstrap: alone.bootstrap, known: { index: 0, text: alone.bootstrap.book } },
+    first: {
+      bootstrap: alone.bootstrap,
+      known: { index: logIndex(0), text: alone.bootstrap.book },
+    },
   });
   await waitUntil('it leads', () => manager.replica.leadership !== null);
   await manager.replica.propose([{ type: 'tick' }], 0, 'internal');
@@ -97,6 +101,7 @@ async function writeFixture(path: string, play: () => unknown): Promise<void> {
 
   try {
     for (const { batch, codes } of await record(play, replica.state)) {
+      assert.ok(replica.leadership, 'the manager still leads');
       replica.leadership.time.nowMs = () => batch.at;
       const { commands } = decodeBatch(encodeBatch(batch));
       const outcomes: { code: string }[] = await replica.propose(commands, 0, 'internal');

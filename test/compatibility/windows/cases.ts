@@ -14,11 +14,12 @@ import { Worker as Thread } from 'node:worker_threads';
 import { QuorateClient, Worker } from 'quorate-cluster';
 import { startAgent } from 'quorate-cluster/agent';
 import { createTestCluster } from 'quorate-cluster/testing';
-import { freePort, MAIN } from '../../../src/cli/lib/processes/children.ts';
+import { freePort } from '../../../src/cli/lib/processes/children.ts';
 import { openDirectory } from '../../../storage/directory.ts';
 import { replaceFileSync } from '../../../storage/files.ts';
 import { PositionFile } from '../../../storage/position-file.ts';
 import { lockFolder } from '../../../system/folder-lock.ts';
+import { CLI } from '../../support/command.ts';
 import handlers from './handlers.ts';
 
 assert.equal(process.platform, 'win32');
@@ -53,7 +54,7 @@ function start(t: TestContext, ...args: string[]) {
 }
 
 async function expectCommand(t: TestContext, line: string, pattern: RegExp, exitCode = 0) {
-  const { code, output } = await start(t, MAIN, ...line.split(' ')).ended;
+  const { code, output } = await start(t, CLI, ...line.split(' ')).ended;
   assert.match(output, pattern);
   assert.equal(code, exitCode, output);
 }
@@ -115,12 +116,12 @@ await test('startAgent keeps tasks and logs through a restart, and commands reac
   await expectCommand(t, 'logs a:1 --managers .\\jobs', /greeting you/);
   assert.match(fs.readdirSync('jobs/agent/logs').join(), /a%3A1/);
   assert.match(
-    (await start(t, MAIN, 'tasks', '--managers', join(root, 'jobs')).ended).output,
+    (await start(t, CLI, 'tasks', '--managers', join(root, 'jobs')).ended).output,
     /a:1 +succeeded/,
   );
   await expectCommand(t, 'agent --data-dir jobs', /storageLocked/, 1);
 
-  const [url] = await start(t, MAIN, 'dashboard', '--managers', 'jobs').waitFor(/http:\/\/127\S+/);
+  const [url] = await start(t, CLI, 'dashboard', '--managers', 'jobs').waitFor(/http:\/\/127\S+/);
   // Under Wine 8.0, `fetch` cannot connect.
   const [page] = await once(get(url, { agent: false }), 'response');
   assert.match((await page.toArray()).join(''), /<title>/);
@@ -169,7 +170,7 @@ await test('a second startAgent joins, and continues a task when the first is ki
 
 await test('quorate dev serves commands and a Worker, survives its leader, and stops cleanly', async (t) => {
   const port = await freePort(new Set(), null);
-  const dev = start(t, CTRL_C, MAIN, 'dev', '--workers', '1', '--port', String(port));
+  const dev = start(t, CTRL_C, CLI, 'dev', '--workers', '1', '--port', String(port));
   const [, addresses = ''] = await dev.waitFor(/\$env:QUORATE_MANAGERS = '(.+)'/);
   const at = `--managers ${addresses}`;
 
@@ -205,7 +206,7 @@ await test('commands find a quorate agent with TLS, which runs handlers', async 
   const listen = `127.0.0.1:${await freePort(new Set(), null)}`;
   const agent = start(
     t,
-    MAIN,
+    CLI,
     'agent',
     '--data-dir',
     'data',

@@ -5,13 +5,13 @@
  */
 import { get } from 'node:http';
 import { gunzipSync } from 'node:zlib';
-import { createHttpTransport } from '../../../../../src/client/transport/http-call.ts';
-import { readConsoleKey } from '../../../../../src/manager/keys/console-key.ts';
-import { MAX_LOGINS_PER_TOKEN } from '../../../../../src/model/access/credentials.ts';
-import t from '../../../../support/exact-tap.ts';
-import { isProblem, sendRequest, serve } from '../../../../support/manager/http-helpers.ts';
-import { InProcessCluster } from '../../../../support/manager/in-process-cluster.ts';
-import { containing } from '../../../../support/pattern.ts';
+import { createHttpTransport } from '../../../../src/client/transport/http-call.ts';
+import { readConsoleKey } from '../../../../src/manager/keys/console-key.ts';
+import { MAX_LOGINS_PER_TOKEN } from '../../../../src/model/access/credentials.ts';
+import t from '../../../support/exact-tap.ts';
+import { isProblem, sendRequest, serve } from '../../../support/manager/http-helpers.ts';
+import { InProcessCluster } from '../../../support/manager/in-process-cluster.ts';
+import { containing } from '../../../support/pattern.ts';
 
 t.setTimeout(300_000);
 

@@ -4,7 +4,7 @@ import { relative } from 'node:path';
 /** The package of a bundled file, or the folder of one of our own, such as `manager` or `raft`. */
 function getArea(id: string): string {
   const path = relative('.', id).replaceAll('\\', '/');
-  // Captures `base` in node_modules/@scure/base/index.js, or `manager` in src/manager/a.ts.
+  // Captures `base` in node_modules/@scure/base/index.js, or `manager` in src/manager/open.ts.
   const found = /.*node_modules\/(?:@[^/]+\/)?([^/]+)|^(?:src\/)?([\w-]+)/.exec(path);
   const [, packageName, ownFolder] = found ?? [];
   return packageName ?? ownFolder ?? 'bundler';

@@ -8,7 +8,7 @@ import { cpSync, existsSync, mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { mock } from 'node:test';
-import { logIndex } from '../../../raft/index.ts';
+import type { LogIndex } from '../../../raft/index.ts';
 import { applyBatch } from '../../../src/cluster/commands/apply.ts';
 import { encodeBatch } from '../../../src/cluster/commands/command-batch.ts';
 import type { CommandBatch } from '../../../src/model/command.ts';
@@ -86,7 +86,7 @@ async function startOldManager(directory: string) {
     clock: { ...systemClock, wallMs: () => 1 },
     first: {
       bootstrap: alone.bootstrap,
-      known: { index: logIndex(0), text: alone.bootstrap.book },
+      known: { index: 0 as LogIndex, text: alone.bootstrap.book },
     },
   });
   await waitUntil('it leads', () => manager.replica.leadership !== null);

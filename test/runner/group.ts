@@ -1,4 +1,4 @@
-/** The process of one group (groups.ts). Its arguments are the group's cases, and then its files. */
+/** The process of one group (groups.ts). run.ts passes the group's cases and its files. */
 import { realpathSync, writeSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { pathToFileURL } from 'node:url';
@@ -22,7 +22,7 @@ function announce(file: string, tests: readonly Subtest[]): void {
   writeSync(2, `\n${FILE_ENDED}${formatFile(results)}`);
 }
 
-async function load([cases, ...files]: readonly string[]): Promise<void> {
+async function load(cases: string | undefined, files: readonly string[]): Promise<void> {
   for (const file of files) {
     const tests: Subtest[] = [];
     const add = (test: Subtest): void => void tests.push(test);
@@ -39,6 +39,6 @@ async function load([cases, ...files]: readonly string[]): Promise<void> {
 
 // No test starts before all files are loaded. Otherwise tap may end when it has run the tests so
 // far, and would silently drop those of a file that still waits in a top-level `await`.
-const loaded = load(process.argv.slice(2));
+const loaded = load(process.argv[2], JSON.parse(process.env['TEST_FILES'] ?? '[]'));
 void t.waitOn(loaded);
 await loaded;

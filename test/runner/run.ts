@@ -20,7 +20,9 @@ async function runGroup({ name, cases, files }: Group): Promise<TestEvent[]> {
   const events: TestEvent[] = [];
   const stream: AsyncIterable<TestEvent> = run({
     files: [GROUP_PROGRAM],
-    argv: [cases, ...files],
+    // tap names its temporary folders after the arguments, so those are short and differ by group.
+    argv: [cases, name],
+    env: { ...process.env, TEST_FILES: JSON.stringify(files) },
     timeout: TIMEOUT_MS,
   });
 

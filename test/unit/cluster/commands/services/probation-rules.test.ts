@@ -10,7 +10,7 @@ import t from '../../../../support/exact-tap.ts';
 const MAX_WORDS = 850;
 
 const read = (path: string): string =>
-  readFileSync(join(import.meta.dirname, '../../../../../..', path), 'utf8');
+  readFileSync(join(import.meta.dirname, '../../../../..', path), 'utf8');
 const [header = ''] = read('src/model/services/probation.ts').split('*/');
 
 t.test('the rules fit on a short page', async (t) => {

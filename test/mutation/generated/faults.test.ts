@@ -39,7 +39,7 @@ async function admit(description: string | null, ...args: unknown[]): Promise<st
   const fault = FAULTS.find((each) => describeFault(each) === `admit.ts:${description}`);
   // The switches read the variable when they are loaded, so each call loads them again.
   process.env['PLANTED_FAULT'] = fault?.id ?? '';
-  const switches: typeof Switches = await import(`./switches.js?${fault?.id}`);
+  const switches: typeof Switches = await import(`./switches.ts?${fault?.id}`);
   delete process.env['PLANTED_FAULT'];
   return new Function('switches', `${addSwitches(EXAMPLE, FAULTS)}; return admit;`)(switches)(
     ...args,

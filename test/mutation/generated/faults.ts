@@ -1,5 +1,4 @@
 /** Finds the faults that a file can have, and writes code in which each can be switched on. */
-import type { SourceMapping } from 'node:module';
 import type { AnyNode, BinaryExpression, IfStatement, SourceLocation } from 'acorn';
 import { seededRandom } from '../../support/seeded-random.ts';
 import type { Module } from '../refusal-coverage/find.ts';
@@ -13,7 +12,6 @@ export interface Fault {
   readonly module: Module;
   readonly node: AnyNode;
   readonly change: Change;
-  /** The line in the TypeScript source. */
   readonly line: number;
 }
 
@@ -56,10 +54,9 @@ export function findFaults(module: Module): Fault[] {
     .flatMap(listChanges)
     .sort(([a], [b]) => a.start - b.start)
     .map(([node, change]) => {
-      const { line, column } = (node.loc as SourceLocation).start;
-      const { originalLine } = module.map.findEntry(line - 1, column) as SourceMapping;
+      const { line } = (node.loc as SourceLocation).start;
       const id = `${module.file}:${node.start}-${node.end}:${change}`;
-      return { id, module, node, change, line: originalLine + 1 };
+      return { id, module, node, change, line };
     });
 }
 
@@ -74,7 +71,7 @@ export function describeFault({ module, node, change, line }: Fault): string {
     change === 'boundary'
       ? MOVED_BOUNDARIES[(node as BinaryExpression).operator as Comparison]
       : change;
-  return `${module.file}:${line} | ${original.replaceAll('void 0', 'undefined')} → ${faulty}`;
+  return `${module.file}:${line} | ${original} → ${faulty}`;
 }
 
 /** The code of a module with calls to `switches`, which the caller must bind to switches.ts. */

@@ -35,11 +35,11 @@ t.test('each refusal and operand is named with its line until a test asserts it'
   // Calls outside of `recordRefusal` do not count as tests of a refusal.
   for (const n of [0, 3, 5]) apply(n);
   t.same(listGaps(refusals), [
-    'a.ts:2: no test is refused here: { code: "stale" }',
-    'a.ts:7: no test is refused here: "five"',
+    "a.ts:2: no test is refused here: { code: 'stale' }",
+    "a.ts:7: no test is refused here: 'five'",
     'a.ts:11: no test is refused here: stale()',
     'a.ts:12: no test is refused here: check(n)',
-    'a.ts:13: no test is refused here: { code: "stale", reason }',
+    "a.ts:13: no test is refused here: { code: 'stale', reason }",
   ]);
 
   // 0 and 5 reach every refusal, but not through every operand.

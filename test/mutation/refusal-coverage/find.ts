@@ -16,16 +16,14 @@
  * The branch coverage of c8 would not do: it shows that the last operand of `a || b` was evaluated,
  * but not that it was ever true.
  */
-import { SourceMap } from 'node:module';
+import { stripTypeScriptTypes } from 'node:module';
 import { type AnyNode, type ObjectExpression, parse } from 'acorn';
 import { fullAncestor } from 'acorn-walk';
-import { transformSync } from 'esbuild';
 
 export interface Module {
   readonly file: string;
-  /** The source without its types. The offsets of nodes refer to this. */
+  /** The source with spaces in place of its types, so that each node keeps its line and offset. */
   readonly code: string;
-  readonly map: SourceMap;
   /** For each node, the nodes around it, innermost first. */
   readonly parents: ReadonlyMap<AnyNode, readonly AnyNode[]>;
   readonly returnTypes: ReadonlyMap<string, string>;
@@ -51,7 +49,7 @@ const SIGNATURE =
 const REFUSING_TYPE = /\bOutcome\b|Rejection|Refusal|Verdict/;
 
 export function parseModule(file: string, source: string): Module {
-  const { code, map } = transformSync(source, { loader: 'ts', sourcemap: true });
+  const code = stripTypeScriptTypes(source);
   const parents = new Map<AnyNode, AnyNode[]>();
   fullAncestor(
     parse(code, { ecmaVersion: 'latest', sourceType: 'module', locations: true }),
@@ -61,7 +59,7 @@ export function parseModule(file: string, source: string): Module {
   const returnTypes = new Map<string, string>();
   for (const [, declared, assigned, type] of source.matchAll(SIGNATURE))
     returnTypes.set((declared ?? assigned) as string, type as string);
-  return { file, code, map: new SourceMap(JSON.parse(map)), parents, returnTypes };
+  return { file, code, parents, returnTypes };
 }
 
 /**

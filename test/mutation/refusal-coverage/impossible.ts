@@ -11,5 +11,5 @@ export const IMPOSSIBLE: readonly string[] = [
   // A task without deadlines has returned before, so this only narrows the type.
   'tasks/submit.ts: no test makes this false: next !== null',
   // `cancel` refuses only a task that is unknown or has finished, and never a pending task.
-  'tasks/finish.ts: no test is refused because this is true: task.status.state === "pending"',
+  "tasks/finish.ts: no test is refused because this is true: task.status.state === 'pending'",
 ];

@@ -1,5 +1,4 @@
 /** Puts probes around refusals and operands, and names those that the tests have missed. */
-import type { SourceMapping } from 'node:module';
 import type { SourceLocation } from 'acorn';
 import type { Expression, Module, Refusal } from './find.ts';
 import { refusedCommands, seen } from './probes.ts';
@@ -28,10 +27,9 @@ export function instrument(module: Module, refusals: readonly Refusal[]): string
 export function listGaps(refusals: readonly Refusal[]): string[] {
   const gaps = new Set<string>();
   const addGap = ({ module, node }: Expression, problem: string): void => {
-    const { line, column } = (node.loc as SourceLocation).start;
-    const { originalLine } = module.map.findEntry(line - 1, column) as SourceMapping;
+    const { line } = (node.loc as SourceLocation).start;
     const text = module.code.slice(node.start, node.end).replace(/\s+/g, ' ').slice(0, 80);
-    gaps.add(`${module.file}:${originalLine + 1}: ${problem}: ${text}`);
+    gaps.add(`${module.file}:${line}: ${problem}: ${text}`);
   };
 
   // An operand can lead to several refusals, of which one is enough.

@@ -18,8 +18,9 @@
  * `impossible.ts` with the reason.
  */
 import { readdirSync, readFileSync } from 'node:fs';
-import { register } from 'node:module';
+import { registerHooks } from 'node:module';
 import { join } from 'node:path';
+import { pathToFileURL } from 'node:url';
 import t from '../../support/exact-tap.ts';
 import { packageRoot } from '../../support/package-root.ts';
 import { findRefusals, parseModule } from './find.ts';
@@ -35,8 +36,7 @@ const list = (folder: string, ending: string): string[] =>
     .filter((name) => name.endsWith(ending))
     .map((name) => `${folder}/${name}`)
     .sort();
-const getCompiledUrl = (file: string): string =>
-  new URL(`../../../${file.replace(/ts$/, 'js')}`, import.meta.url).href;
+const getUrl = (file: string): string => pathToFileURL(join(packageRoot(), file)).href;
 
 const codes = read('src/model/command.ts').match(/(?<=readonly code: ')\w+/g);
 const modules = list('src/cluster', '.ts').map((file) => parseModule(file, read(file)));
@@ -44,15 +44,22 @@ const commands = modules.filter(({ file }) => file.startsWith(COMMANDS));
 const libraries = modules.filter(({ file }) => !file.startsWith(COMMANDS));
 const refusals = findRefusals(commands, libraries, new Set(codes));
 
-const header = `import * as probes from "${getCompiledUrl('test/mutation/refusal-coverage/probes.ts')}";`;
+const header = `import * as probes from "${import.meta.resolve('./probes.ts')}";`;
 const sources = new Map<string, string>();
 for (const module of commands)
-  sources.set(getCompiledUrl(module.file), header + instrument(module, refusals));
-register('./hooks.js', import.meta.url, { data: sources });
+  sources.set(getUrl(module.file), header + instrument(module, refusals));
+registerHooks({
+  load(url, context, next) {
+    const source = sources.get(url);
+    return source === undefined
+      ? next(url, context)
+      : { format: 'module', source, shortCircuit: true };
+  },
+});
 
 // No test may start before all are loaded, or tap could end early.
 const loaded = (async () => {
-  for (const file of list(TESTS, '.test.ts')) await import(getCompiledUrl(file));
+  for (const file of list(TESTS, '.test.ts')) await import(getUrl(file));
 
   const operands = new Set(refusals.flatMap((refusal) => refusal.operands.map(({ node }) => node)));
   t.test(`${TESTS} covers ${refusals.length} refusals and ${operands.size} operands`, async (t) => {

@@ -1,5 +1,5 @@
 /**
- * Plants a bug in a copy of the build, and expects linearizability.slow.test.ts to fail on that
+ * Plants a bug in a copy of the sources, and expects linearizability.slow.test.ts to fail on that
  * copy.
  */
 import { mkdtempSync, rmSync } from 'node:fs';
@@ -20,9 +20,9 @@ t.test(
   async (t) => {
     const directory = mkdtempSync(join(tmpdir(), 'quorate-planted-'));
     t.teardown(() => rmSync(directory, { recursive: true, force: true }));
-    // A slot is a copy of the build, and a mutant is a bug that can be planted there.
+    // A slot is a copy of the sources, and a mutant is a bug that can be planted there.
     const slot = new Slot(directory);
-    await slot.break(MUTANTS.find(({ id }) => id === 'leader-reads-alone') as Mutant);
+    slot.break(MUTANTS.find(({ id }) => id === 'leader-reads-alone') as Mutant);
 
     // This runs the test with that title on the copy. 'seen' means that the test has failed.
     t.match(await ask(slot, unit('a frozen leader that wakes up partitioned')), {

@@ -35,7 +35,7 @@ export interface Campaign {
 }
 
 /**
- * Runs every mutant in a copy of the compiled tree. A control run comes first: the same checkers
+ * Runs every mutant in a copy of the sources. A control run comes first: the same checkers
  * must pass on unmodified code. Throws if a mutant does not apply, a checker does not exist or the
  * control fails, because the run would then prove nothing.
  */
@@ -125,7 +125,7 @@ async function controlRun(
 
 async function judge(slot: Slot, mutant: Mutant, every: boolean): Promise<Result> {
   const startedMs = performance.now();
-  await slot.break(mutant);
+  slot.break(mutant);
 
   const asked: Asked[] = [];
   let killedBy: string | null = null;

@@ -50,7 +50,7 @@ function askByKind(slot: Slot, checker: Checker): Promise<Finding> {
 }
 
 async function askUnit(slot: Slot, checker: UnitChecker): Promise<Finding> {
-  const run = await runScript(slot.script(fileOf(checker)), [], LIMIT_MS.unit, {
+  const run = await runScript(slot, fileOf(checker), [], LIMIT_MS.unit, {
     TAP_GREP: `/^${escapeRegExp(checker.name)}/`,
     TAP_TIMEOUT: String(LIMIT_MS.unit / 1000),
   });
@@ -69,7 +69,7 @@ async function askUnit(slot: Slot, checker: UnitChecker): Promise<Finding> {
 
 async function askModel(slot: Slot, checker: ModelChecker): Promise<Finding> {
   return judgeReport(
-    await runScript(slot.script('test/mutation/check-model.js'), [checker.family], LIMIT_MS.model),
+    await runScript(slot, 'test/mutation/check-model.ts', [checker.family], LIMIT_MS.model),
     checker.rules,
   );
 }
@@ -77,7 +77,8 @@ async function askModel(slot: Slot, checker: ModelChecker): Promise<Finding> {
 async function askSim(slot: Slot, checker: SimChecker): Promise<Finding> {
   return judgeReport(
     await runScript(
-      slot.script('test/mutation/check-sim.js'),
+      slot,
+      'test/mutation/check-sim.ts',
       [checker.profile, String(checker.seeds)],
       LIMIT_MS.sim,
     ),
@@ -116,6 +117,7 @@ interface Run {
 
 /** Resolves with null if the child was killed after `limitMs`. */
 function runScript(
+  slot: Slot,
   script: string,
   args: readonly string[],
   limitMs: number,
@@ -123,8 +125,9 @@ function runScript(
 ): Promise<Run | null> {
   return new Promise((resolve, reject) => {
     const running = spawn(process.execPath, [script, ...args], {
+      cwd: slot.directory,
       stdio: ['ignore', 'pipe', 'pipe'],
-      env: { ...cleanEnv(), ...env },
+      env: { ...cleanEnv(slot.env), ...env },
     });
 
     let stdout = '';
@@ -151,15 +154,15 @@ function runScript(
 }
 
 /** The environment without the variables set by an enclosing test runner. */
-function cleanEnv(): NodeJS.ProcessEnv {
+function cleanEnv(env: NodeJS.ProcessEnv): NodeJS.ProcessEnv {
   return Object.fromEntries(
-    Object.entries(process.env).filter(([name]) => !/^TAP|^NODE_TEST|^NODE_V8|^SEEDS$/.test(name)),
+    Object.entries(env).filter(([name]) => !/^TAP|^NODE_TEST|^NODE_V8|^SEEDS$/.test(name)),
   );
 }
 
 const titles: { readonly file: string; readonly name: string }[] = [];
 
-/** The compiled file of the only test whose title starts with the checker's name. */
+/** The file of the only test whose title starts with the checker's name. */
 export function fileOf(checker: UnitChecker): string {
   if (titles.length === 0) titles.push(...testTitles());
 
@@ -180,7 +183,7 @@ export function fileOf(checker: UnitChecker): string {
       `a checker's name must be the beginning of exactly one test title; ${JSON.stringify(checker.name)} begins ${found.length} (${where})`,
     );
   }
-  return (found[0] as { file: string }).file.replace(/\.ts$/, '.js');
+  return (found[0] as { file: string }).file;
 }
 
 /** Every test in the sources whose title is a literal. */

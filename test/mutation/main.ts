@@ -12,7 +12,7 @@ import { printTable, progress } from '../support/report.ts';
 import { type Campaign, campaign } from './campaign.ts';
 import { MUTANTS } from './mutants.ts';
 
-const USAGE = `usage: node dist/test/mutation/main.js [--only ID,ID] [--every] [--jobs 2] [--no-control] [--list]
+const USAGE = `usage: node test/mutation/main.ts [--only ID,ID] [--every] [--jobs 2] [--no-control] [--list]
   --only        mutants whose id contains one of these
   --every       run all checkers of a mutant, even after one has detected it
   --no-control  do not run the checkers on unmodified code first`;

@@ -1,20 +1,11 @@
-import { execFile } from 'node:child_process';
-import {
-  cpSync,
-  existsSync,
-  mkdirSync,
-  readFileSync,
-  rmSync,
-  symlinkSync,
-  writeFileSync,
-} from 'node:fs';
-import { dirname, join } from 'node:path';
+import { cpSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { stripTypeScriptTypes } from 'node:module';
+import { basename, join } from 'node:path';
 import { packageRoot } from '../support/package-root.ts';
 import type { Edit, Mutant } from './mutant.ts';
 
-/** The compiled tree this runs from: dist, or another outDir. */
-const COMPILED = join(import.meta.dirname, '../..');
-const FOLDERS = ['raft', 'system', 'storage', 'src', 'test', 'bench'];
+/** Node.js resolves links, so code behind a link would import the originals and miss the bug. */
+const COPIED = ['package.json', 'raft', 'system', 'storage', 'src', 'test', 'bench'];
 
 /** Returns the source with the bug applied. Throws unless the text occurs exactly once. */
 export function mutated(source: string, { file, find, replace }: Edit, id: string): string {
@@ -42,102 +33,53 @@ export function applied(mutant: Mutant): Map<string, string> {
   return changed;
 }
 
-/**
- * A copy of the compiled tree to break; the sources and the compiled tree itself are never touched.
- */
+/** A copy of the sources to break. The originals are never touched. */
 export class Slot {
   readonly directory: string;
+  /** The environment for the processes that run in this copy. */
+  readonly env: NodeJS.ProcessEnv;
   #broken: readonly string[] = [];
 
   constructor(directory: string) {
     this.directory = directory;
+    this.env = {
+      ...process.env,
+      // The package has no bug, so tests must start the command from the sources.
+      TEST_PACKAGE: '0',
+      NODE_COMPILE_CACHE: join(directory, 'compile-cache'),
+    };
+
     mkdirSync(directory, { recursive: true });
-    const root = packageRoot();
-    cpSync(join(root, 'package.json'), join(directory, 'package.json'));
-    // Link the packages and the files that tests read.
-    for (const name of ['node_modules', 'python', 'docs', 'examples', 'deploy', ...FOLDERS])
-      symlinkSync(join(root, name), join(directory, name));
-    for (const folder of FOLDERS) {
-      cpSync(join(COMPILED, folder), join(directory, 'dist', folder), {
-        recursive: true,
-        filter: (path) => !/\.d\.ts$|\.map$/.test(path) && !path.includes('node_modules'),
-      });
+    const filter = (path: string): boolean => basename(path) !== 'node_modules';
+    for (const name of readdirSync(packageRoot()).filter((name) => !name.startsWith('.'))) {
+      const [original, copy] = [join(packageRoot(), name), join(directory, name)];
+      if (COPIED.includes(name)) cpSync(original, copy, { recursive: true, filter });
+      else symlinkSync(original, copy);
     }
-    // Run the unbundled program, because the bundle would not contain the bug.
-    mkdirSync(join(directory, 'dist/bin'));
-    writeFileSync(join(directory, 'dist/bin/quorate.js'), "import '../src/cli/main.js';\n");
   }
 
-  /** Applies the mutant. Compiles only the changed files, without type checking. */
-  async break(mutant: Mutant): Promise<void> {
+  /** Applies the mutant, without checking its types. */
+  break(mutant: Mutant): void {
     this.restore();
     const changed = applied(mutant);
     this.#broken = [...changed.keys()];
-    const patched = join(this.directory, 'patched');
-    rmSync(patched, { recursive: true, force: true });
-    const files = this.#broken.map((file) => join(patched, file));
     for (const [file, text] of changed) {
-      mkdirSync(dirname(join(patched, file)), { recursive: true });
-      writeFileSync(join(patched, file), text);
-    }
-    const options = [
-      '--ignoreConfig',
-      '--noCheck',
-      '--noResolve',
-      '--target',
-      'es2025',
-      '--module',
-      'nodenext',
-      '--verbatimModuleSyntax',
-      '--types',
-      '',
-    ];
-    const diagnostics = await compile([
-      ...options,
-      '--rootDir',
-      patched,
-      '--outDir',
-      join(this.directory, 'dist'),
-      ...files,
-    ]);
-    if (/error TS1\d\d\d:/.test(diagnostics))
-      throw new Error(`mutant ${mutant.id} does not compile: ${diagnostics}`);
-    for (const file of this.#broken) {
-      if (
-        readFileSync(this.#emitted(file), 'utf8') ===
-        readFileSync(join(COMPILED, scriptOf(file)), 'utf8')
-      )
-        throw new Error(`mutant ${mutant.id}: ${file} came out of the compiler unchanged`);
+      checkCode(mutant, file, text);
+      writeFileSync(join(this.directory, file), text);
     }
   }
 
   restore(): void {
-    for (const file of this.#broken) cpSync(join(COMPILED, scriptOf(file)), this.#emitted(file));
+    for (const file of this.#broken) writeFileSync(join(this.directory, file), readSource(file));
     this.#broken = [];
-  }
-
-  /** A compiled file of this copy. */
-  script(path: string): string {
-    const script = join(this.directory, 'dist', path);
-    if (!existsSync(script))
-      throw new Error(`${path} is not in the compiled tree ${COMPILED}: compile first`);
-    return script;
-  }
-
-  #emitted(file: string): string {
-    return join(this.directory, 'dist', scriptOf(file));
   }
 }
 
-const scriptOf = (file: string): string => file.replace(/\.ts$/, '.js');
-
-function compile(args: readonly string[]): Promise<string> {
-  const tsc = join(packageRoot(), 'node_modules/typescript/bin/tsc');
-  return new Promise((resolve, reject) => {
-    execFile(process.execPath, [tsc, ...args], { encoding: 'utf8' }, (error, stdout, stderr) => {
-      if (error !== null && stdout === '')
-        reject(new Error(`the compiler could not be run: ${stderr || error.message}`));
-      else resolve(stdout);
-    });
-  });
+/** A file that cannot be loaded could fail a checker, although the checker has detected nothing. */
+function checkCode({ id }: Mutant, file: string, text: string): void {
+  try {
+    stripTypeScriptTypes(text);
+  } catch (error) {
+    throw new Error(`mutant ${id} does not compile: ${file}: ${(error as Error).message}`);
+  }
 }

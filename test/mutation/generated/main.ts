@@ -13,9 +13,8 @@
  * - `undecided`: the tests have used up the CPU time of `--max-seconds` without a failure. This
  *   counts as not noticed.
  *
- * The bundles would not contain the fault, so the tests run in a copy of the project in which the
- * `quorate` command uses the unbundled code. A test that fails there without a fault is reported
- * and left out. The tests in `e2e/` do not count, because they take too long.
+ * The tests run in a copy of the sources. A test that fails there without a fault is reported and
+ * left out. The tests in `e2e/` do not count, because they take too long.
  *
  * Why not StrykerJS? Its runner for tap treats a whole file as one test, and many of our files need
  * ten seconds of CPU, so a sample would take hours. Its instrumenter alone would add 67 packages,
@@ -33,7 +32,7 @@ import { describeFault, drawSample, type Fault, findFaults } from './faults.ts';
 import { FaultyTree, type TestResult, type Verdict } from './run.ts';
 import { listSources, listTestFiles, SUBJECTS, type Subject } from './subjects.ts';
 
-const USAGE = `usage: node dist/test/mutation/generated/main.js [options]
+const USAGE = `usage: node test/mutation/generated/main.ts [options]
   --seed 1 --count 100    draw a sample, evenly over the subjects (default: all faults)
   --subject NAME,NAME     ${SUBJECTS.map(({ name }) => name).join(', ')}
   --at FILE[:FROM[-TO]]   only the faults in this source file, or in these lines; can be repeated
@@ -41,7 +40,7 @@ const USAGE = `usage: node dist/test/mutation/generated/main.js [options]
   --list                  list the faults, and run nothing
   --jobs 1                how many processes run tests
   --max-seconds N         leave a fault undecided after tests that need this much CPU
-  --record FILE           keep the results here, and resume from them (same build and faults only)
+  --record FILE           keep the results here, and resume from them (same sources and faults only)
   --min-percent 100       fail if the tests notice fewer of the faults`;
 
 const { values: options } = parseArgs({

@@ -1,5 +1,5 @@
 /*
- * Runs tests on a copy of the compiled tree that has a switch for each fault.
+ * Runs tests on a copy of the sources that has a switch for each fault.
  *
  * Suppose that a fault turns `used < limit` into `used <= limit`. Only a test in which the two are
  * equal can notice it: that test *reaches* the fault. The control run notes which tests reach which
@@ -50,11 +50,11 @@ export class FaultyTree {
 
   constructor(directory: string, faults: readonly Fault[]) {
     this.#slot = new Slot(directory);
-    const switches = pathToFileURL(this.#slot.script('test/mutation/generated/switches.js'));
+    const switches = pathToFileURL(join(directory, 'test/mutation/generated/switches.ts'));
     for (const module of new Set(faults.map((fault) => fault.module))) {
       const ownFaults = faults.filter((fault) => fault.module === module);
       writeFileSync(
-        this.#slot.script(module.file.replace(/\.ts$/, '.js')),
+        join(directory, module.file),
         `import * as switches from '${switches}';\n${addSwitches(module, ownFaults)}`,
       );
     }
@@ -121,22 +121,17 @@ export class FaultyTree {
     const reachedFile = join(scratch, 'reached');
     writeFileSync(reachedFile, '');
 
-    const child = spawn(
-      process.execPath,
-      [this.#slot.script('test/mutation/generated/test-process.js')],
-      {
-        cwd: directory,
-        detached: true,
-        stdio: ['pipe', 'ignore', 'ignore', 'pipe'],
-        env: {
-          ...process.env,
-          ...(fault ? { PLANTED_FAULT: fault.id } : { REACHED_FAULTS_FILE: reachedFile }),
-          TMPDIR: scratch,
-          TAP_TIMEOUT: '0',
-          NODE_COMPILE_CACHE: join(directory, 'compile-cache'),
-        },
+    const child = spawn(process.execPath, ['test/mutation/generated/test-process.ts'], {
+      cwd: directory,
+      detached: true,
+      stdio: ['pipe', 'ignore', 'ignore', 'pipe'],
+      env: {
+        ...this.#slot.env,
+        ...(fault ? { PLANTED_FAULT: fault.id } : { REACHED_FAULTS_FILE: reachedFile }),
+        TMPDIR: scratch,
+        TAP_TIMEOUT: '0',
       },
-    );
+    });
     const kill = () => killGroup(child.pid as number);
     process.prependListener('exit', kill);
     child.stdin?.end(JSON.stringify(jobs));

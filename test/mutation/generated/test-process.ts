@@ -3,7 +3,7 @@
  * loading the product costs more than most tests. It reports on descriptor 3.
  */
 import { readFileSync, writeFileSync, writeSync } from 'node:fs';
-import module from 'node:module';
+import { flushCompileCache } from 'node:module';
 import t, { type Test } from '../../support/exact-tap.ts';
 import type { Job, TestResult } from './run.ts';
 import { noted } from './switches.ts';
@@ -24,10 +24,10 @@ async function load(file: string): Promise<Declaration[]> {
     teardown: () => {},
     setTimeout: () => {},
   });
-  await import(`../../../${file.replace(/\.ts$/, '.js')}`);
+  await import(`../../../${file}`);
 
-  // Node.js 22 would save its compile cache on exit, but the parent kills this process.
-  (module as { flushCompileCache?(): void }).flushCompileCache?.();
+  // Node.js would save its compile cache on exit, but the parent kills this process.
+  flushCompileCache();
   return declared;
 }
 

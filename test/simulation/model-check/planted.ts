@@ -6,7 +6,7 @@ import type { Raft } from '../../../raft/index.ts';
 import { CheckedRaft } from './core.ts';
 import { correctShell, type Shell } from './server.ts';
 
-/** A text replacement in the compiled core. */
+/** A text replacement in a source file of the core. */
 export interface Edit {
   readonly file: string;
   readonly find: string;
@@ -31,7 +31,7 @@ export async function plant(name: string, edits: readonly Edit[]): Promise<Shell
         );
       writeFileSync(path, parts.join(replace));
     }
-    const module = (await import(pathToFileURL(join(folder, 'raft.js')).href)) as {
+    const module = (await import(pathToFileURL(join(folder, 'raft.ts')).href)) as {
       Raft: typeof Raft;
     };
     return {
@@ -48,7 +48,7 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
   // Paper figure 2, AppendEntries, rule 2: the preceding entry is not checked.
   'no-consistency-check': [
     {
-      file: 'follower.js',
+      file: 'follower.ts',
       find: 'else if (log.termAt(prevIndex) !== prevTerm)',
       replace: 'else if (log.termAt(prevIndex) === null)',
     },
@@ -56,7 +56,7 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
   // Paper section 5.4.2 and figure 8: an entry of an older term is committed by counting.
   'commits-old-terms': [
     {
-      file: 'commit.js',
+      file: 'commit.ts',
       find: 'if (reached <= state.commit || reached < leader.noopIndex)',
       replace: 'if (reached <= state.commit)',
     },
@@ -64,12 +64,12 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
   // Paper section 5.3: a leader truncates its own entries.
   'leader-cuts': [
     {
-      file: 'leader.js',
-      find: "} from './write-queue.js';",
-      replace: "} from './write-queue.js';\nimport { writeTruncation } from './write-queue.js';",
+      file: 'leader.ts',
+      find: "} from './write-queue.ts';",
+      replace: "} from './write-queue.ts';\nimport { writeTruncation } from './write-queue.ts';",
     },
     {
-      file: 'leader.js',
+      file: 'leader.ts',
       find: 'const first = plus(log.last, 1);',
       replace:
         'if (log.last > state.commit) { const cut = log.last; log.truncate(cut); writeTruncation(state.writes, cut); } const first = plus(log.last, 1);',
@@ -78,20 +78,20 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
   // Paper section 5.2: a second vote in the same term.
   'votes-twice': [
     {
-      file: 'vote.js',
+      file: 'vote.ts',
       find: 'const free = state.vote === NO_SERVER || state.vote === message.from;',
       replace: 'const free = true;',
     },
     {
-      file: 'roles.js',
-      find: "invariant(state.vote === NO_SERVER || state.vote === candidate, 'one vote in a term: voted, asked', state.vote, candidate);",
-      replace: '',
+      file: 'roles.ts',
+      find: 'state.vote === NO_SERVER || state.vote === candidate,',
+      replace: 'true,',
     },
   ],
   // Paper section 5.4.1: a vote for a candidate whose log is older.
   'votes-for-older-logs': [
     {
-      file: 'vote.js',
+      file: 'vote.ts',
       find: 'if (!free || !isUpToDate(state, message.lastIndex, message.lastTerm))',
       replace: 'if (!free)',
     },
@@ -99,13 +99,13 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
   // Trap A23: a peer is sent a commit index that it may not have reached.
   'tells-beyond-match': [
     {
-      file: 'heartbeat.js',
+      file: 'heartbeat.ts',
       find: 'const commit = minIndex(state.commit, peer.match);',
       replace: 'const commit = state.commit;',
     },
     // With the term of that entry the follower would notice.
     {
-      file: 'heartbeat.js',
+      file: 'heartbeat.ts',
       find: 'commitTerm,',
       replace: 'commitTerm: 0,',
     },
@@ -113,17 +113,17 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
   // Trap A44: a read before the first commit of the leader's term.
   'reads-too-soon': [
     {
-      file: 'reads.js',
-      find: 'if (state.commit < leader.noopIndex)\n        return;',
+      file: 'reads.ts',
+      find: 'if (state.commit < leader.noopIndex) return;',
       replace: '',
     },
   ],
   // Thesis 6.4: a read without a round of heartbeats.
-  'reads-without-round': [{ file: 'reads.js', find: 'read.round <= reached', replace: 'true' }],
+  'reads-without-round': [{ file: 'reads.ts', find: 'read.round <= reached', replace: 'true' }],
   // Trap A38 once more: while joint, the new majority alone grants reads.
   'reads-one-majority': [
     {
-      file: 'reads.js',
+      file: 'reads.ts',
       find: 'const reached = reachedByQuorum(state.configuration,',
       replace: 'const reached = reachedByQuorum({ ...state.configuration, outgoing: null },',
     },
@@ -131,20 +131,20 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
   // Trap A1: a vote is sent before it is durable.
   'votes-early': [
     {
-      file: 'write-queue.js',
-      find: 'if (hardStateDurable(state.writes))\n        state.outbox.push(message);',
-      replace: 'if (true)\n        state.outbox.push(message);',
+      file: 'write-queue.ts',
+      find: 'if (hardStateDurable(state.writes)) state.outbox.push(message);',
+      replace: 'if (true) state.outbox.push(message);',
     },
   ],
   // Trap A38: while joint, the new majority alone decides.
   'one-majority': [
     {
-      file: 'membership.js',
-      find: 'if (configuration.outgoing === null)\n        return incoming;',
+      file: 'membership.ts',
+      find: 'if (configuration.outgoing === null) return incoming;',
       replace: 'return incoming;',
     },
     {
-      file: 'membership.js',
+      file: 'membership.ts',
       find: 'majorityAmong(configuration.voters, yes) &&',
       replace: 'majorityAmong(configuration.voters, yes) || false &&',
     },
@@ -152,12 +152,12 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
   // Trap A35: a configuration is in effect when it is committed, not when it is appended.
   'late-configuration': [
     {
-      file: 'membership-history.js',
-      find: 'state.configurations.push({ index, configuration });\n    applyNewest(state);',
+      file: 'membership-history.ts',
+      find: 'state.configurations.push({ index, configuration });\n  applyNewest(state);',
       replace: 'state.configurations.push({ index, configuration });',
     },
     {
-      file: 'commit.js',
+      file: 'commit.ts',
       find: 'state.commit = index;',
       replace:
         'state.commit = index; for (const one of state.configurations) if (one.index <= index) state.configuration = one.configuration;',
@@ -166,15 +166,15 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
   // Trap A36: a configuration that was truncated from the log stays in effect.
   'kept-configuration': [
     {
-      file: 'membership-history.js',
-      find: 'configurations.pop();\n    applyNewest(state);',
+      file: 'membership-history.ts',
+      find: 'configurations.pop();\n  applyNewest(state);',
       replace: 'configurations.pop();',
     },
   ],
   // Trap A58: a server receives the configuration that removes it before that is committed.
   'told-too-soon': [
     {
-      file: 'leader.js',
+      file: 'leader.ts',
       find: 'isVoter(state.configuration, peer.server) ? state.log.last : state.commit',
       replace: 'state.log.last',
     },
@@ -182,30 +182,30 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
   // Paper section 6: the next change begins before the one before is committed.
   'two-changes': [
     {
-      file: 'membership-change.js',
+      file: 'membership-change.ts',
       find: 'configuration.outgoing !== null || index > commit',
       replace: 'configuration.outgoing !== null',
     },
   ],
   // Trap A34: a new leader accepts a change before it knows the commit index.
   'early-change': [
-    { file: 'membership-change.js', find: 'if (commit < role.noopIndex)', replace: 'if (false)' },
+    { file: 'membership-change.ts', find: 'if (commit < role.noopIndex)', replace: 'if (false)' },
   ],
   // No joint configuration at all: straight to the new one.
   'no-joint': [
-    { file: 'membership.js', find: 'outgoing: waiting.voters', replace: 'outgoing: null' },
+    { file: 'membership.ts', find: 'outgoing: waiting.voters', replace: 'outgoing: null' },
   ],
   // raft/repair.ts: a server that has lost acknowledged entries still votes.
   'damaged-votes': [
     {
-      file: 'vote.js',
+      file: 'vote.ts',
       find: "if (state.role.name === 'leader' || state.repair !== null)",
       replace: "if (state.role.name === 'leader')",
     },
     {
-      file: 'vote.js',
-      find: 'const granted = state.repair === null &&',
-      replace: 'const granted = ',
+      file: 'vote.ts',
+      find: 'const granted =\n    state.repair === null &&',
+      replace: 'const granted =',
     },
   ],
 };

@@ -3,18 +3,32 @@ import { cpSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } f
 import { join } from 'node:path';
 import { packageRoot } from '../support/package-root.ts';
 
-/**
- * Text replacements in the compiled files that add a task field, `trial`, as a later release might.
- */
+/** Text replacements that add a task field, `trial`, as a later release might. */
 const CHANGES: readonly (readonly [file: string, text: string, changed: string])[] = [
-  ['dist/src/model/versions.js', "'0.15.0']", "'0.15.0', '0.16.0']"],
+  ['src/model/versions.ts', "'0.15.0']", "'0.15.0', '0.16.0']"],
   [
-    'dist/src/model/options/task.js',
-    '    group: option(',
-    "    trial: option(text({}), { default: '', description: '', since: 13 }),\n    group: option(",
+    'src/model/options/task.ts',
+    '  group: option(',
+    "  trial: option(text({}), { default: '', description: '', since: 13 }),\n  group: option(",
   ],
   ['package.json', '"version": "0.15.0"', '"version": "0.16.0"'],
   ['python/quorate/__init__.py', '"0.15.0"', '"0.16.0"'],
+];
+
+/** Everything that `make build` reads. */
+const SOURCES = [
+  'Makefile',
+  'package.json',
+  'package-lock.json',
+  'tsconfig.json',
+  'LICENSE',
+  'raft',
+  'system',
+  'storage',
+  'src',
+  'python',
+  'deploy',
+  'docs/operations/alerts.md',
 ];
 
 /** Makes a copy of this build that supports one more cluster version. Returns its folder. */
@@ -24,21 +38,7 @@ export function makeNextBuild(): string {
   rmSync(folder, { recursive: true, force: true });
   mkdirSync(folder, { recursive: true });
 
-  // The bundle takes its Perl programs from src, and its wheel from python.
-  for (const part of [
-    'package.json',
-    'package-lock.json',
-    'LICENSE',
-    'dist/.dashboard-meta.json',
-    'src',
-    'python',
-    'deploy',
-    'dist/src',
-    'dist/raft',
-    'dist/storage',
-    'dist/system',
-  ])
-    cpSync(join(root, part), join(folder, part), { recursive: true });
+  for (const part of SOURCES) cpSync(join(root, part), join(folder, part), { recursive: true });
   symlinkSync(join(root, 'node_modules'), join(folder, 'node_modules'));
 
   for (const [file, text, changed] of CHANGES) {
@@ -51,7 +51,8 @@ export function makeNextBuild(): string {
     writeFileSync(path, before.replace(text, changed));
   }
 
-  execFileSync('npm', ['run', '--silent', 'bundle'], {
+  // The copied lock file is new, so make would otherwise install again into the shared packages.
+  execFileSync('make', ['--assume-old=node_modules/.package-lock.json', 'build'], {
     cwd: folder,
     stdio: ['ignore', 'ignore', 'inherit'],
   });

@@ -35,7 +35,7 @@ export const buildIn = (name: string, folder: string): Build => {
   };
   const main = join(folder, bin.quorate);
   if (!existsSync(main))
-    throw new Error(`${folder} holds no build (${bin.quorate}): run npm run build there`);
+    throw new Error(`${folder} holds no build (${bin.quorate}): run make build there`);
   return { name, main, release: version };
 };
 

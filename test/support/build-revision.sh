@@ -16,6 +16,6 @@ git archive "$revision" | tar -x -C "$folder" --exclude biome.json
 cd "$folder"
 npm ci --no-audit --no-fund --loglevel=error --ignore-scripts
 npm rebuild classic-level esbuild >/dev/null
-# The types of a committed revision have been checked before, and checking takes most of a build's time.
+# Up to 0.14.0, the build begins by checking the types, which takes most of its time.
 npm pkg set scripts.build="$(node -p 'require("./package.json").scripts.build.replace(/^tsc /, "tsc --noCheck ")')"
 npm run --silent build

@@ -39,7 +39,7 @@ async function checkAgent(t: Test, overlaps: boolean): Promise<void> {
   const machine = new Machine(folder, 'app');
 
   const start = async (upgradeAfter: string): Promise<ChildProcess> => {
-    const child = fork(join(machine.folder, 'agent-app.js'), [upgradeAfter], {
+    const child = fork(join(machine.folder, 'agent-app.ts'), [upgradeAfter], {
       serialization: 'advanced',
     });
     t.teardown(() => void child.kill('SIGKILL'));

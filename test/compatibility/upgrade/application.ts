@@ -4,7 +4,7 @@ import { dirname, join } from 'node:path';
 import { MANAGERS_VARIABLE } from '../../../src/model/services/managers-variable.ts';
 import { IMAGE } from '../../support/containers/private-engine.ts';
 
-const SERVER = join(import.meta.dirname, 'server.js');
+const SERVER = join(import.meta.dirname, 'server.ts');
 // The image has no Node.js.
 const MOUNTS = [...new Set(['/usr', '/lib', '/lib64', dirname(process.execPath)])]
   .filter((path) => existsSync(path))
@@ -13,8 +13,8 @@ const MOUNTS = [...new Set(['/usr', '/lib', '/lib64', dirname(process.execPath)]
 const container = (role: string) => ({
   image: IMAGE,
   user: 'worker',
-  command: [process.execPath, '/server.mjs', role],
-  mounts: [...MOUNTS, { source: SERVER, target: '/server.mjs', readOnly: true }],
+  command: [process.execPath, '/server.mts', role],
+  mounts: [...MOUNTS, { source: SERVER, target: '/server.mts', readOnly: true }],
   constraints: [{ label: 'node.id', operator: 'in', values: ['w1'] }],
 });
 

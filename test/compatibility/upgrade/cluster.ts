@@ -4,7 +4,7 @@
  * It needs root, Docker, Traefik, BusyBox, Pebble and MinIO. With a built clone of the previous
  * release, run it as:
  *
- *   BASE_BUILD=../previous node dist/test/compatibility/upgrade/cluster.js
+ *   BASE_BUILD=../previous node test/compatibility/upgrade/cluster.ts
  *
  * This file and its neighbours, which run.sh starts, pass if:
  *

@@ -43,7 +43,7 @@ export async function startDeployment(t: Test) {
       ...['--config', devNull, '--data-dir', join(folder, 'data'), '--log-level', 'warn'],
       ...[
         '--handlers',
-        join(folder, 'all-handlers.js'),
+        join(folder, 'all-handlers.ts'),
         '--slots',
         `${SLOTS}`,
         '--exec-user',

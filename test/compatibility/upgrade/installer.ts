@@ -38,9 +38,9 @@ install -m 666 /dev/null /srv/saga-effects
 install -m 666 /dev/null /srv/value-effects
 ln -s /opt/quorate/current/node_modules/quorate /srv/shop/quorate
 echo '{ "type": "module" }' > /srv/shop/package.json
-${copyModule('saga-handlers.js')}
-${copyModule('value-handlers.js')}
-cat > /srv/shop/handlers.js <<'END'
+${copyModule('saga-handlers.ts')}
+${copyModule('value-handlers.ts')}
+cat > /srv/shop/handlers.ts <<'END'
 import sagaHandlers from './saga-handlers.ts';
 import valueHandlers from './value-handlers.ts';
 export default { ...sagaHandlers, ...valueHandlers };
@@ -66,7 +66,7 @@ await runInBed(async (bed) => {
 
   writeFileSync(join(bed.home, 'prepare.sh'), PREPARE);
   const packages = { old: await pack(bed, 'old'), new: await pack(bed, 'new') };
-  const settings = { handlers: '/srv/shop/handlers.js', slots: 20, drainTimeout: '1s' };
+  const settings = { handlers: '/srv/shop/handlers.ts', slots: 20, drainTimeout: '1s' };
 
   /** `command` is the release on the user's computer. */
   async function run(command: Release, ...args: string[]) {

@@ -26,11 +26,11 @@ export const readReleaseNumber = (release: Release): string =>
   JSON.parse(readFileSync(join(BUILDS[release], 'package.json'), 'utf8')).version;
 
 const USER_CODE = [
-  'handlers.js',
-  'saga-handlers.js',
-  'value-handlers.js',
-  'all-handlers.js',
-  'agent-app.js',
+  'handlers.ts',
+  'saga-handlers.ts',
+  'value-handlers.ts',
+  'all-handlers.ts',
+  'agent-app.ts',
 ];
 
 /** A folder with an installed package and the user's code. It begins with the old release. */

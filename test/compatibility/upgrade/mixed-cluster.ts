@@ -78,7 +78,7 @@ export async function startMixedCluster(
       const machine = getMachine(`worker ${node}`);
       machine.install(release);
       await stop(cluster.workers.get(node));
-      const handlers = join(machine.folder, 'all-handlers.js');
+      const handlers = join(machine.folder, 'all-handlers.ts');
       const flags = ['--handlers', handlers, '--slots', '20', '--drain-timeout', '1s'];
       const programs = ['--allow', 'exec', '--exec-user', `${process.getuid?.()}`];
       await cluster.startWorker(node, [...flags, ...programs]).ready;

@@ -12,11 +12,12 @@ export BASE_BUILD=${BASE_BUILD:-$builds/base}
 # The revision of 0.12.0.
 [[ -n ${OLDEST_BUILD:-} ]] || build e0ab3012e $builds/oldest
 export OLDEST_BUILD=${OLDEST_BUILD:-$builds/oldest}
-export TAP_TIMEOUT=400
-run_tests() { node --enable-source-maps --test --test-reporter=./dist/test/runner/reporter.js "$@"; }
+make --silent build
+export TAP_TIMEOUT=400 TEST_PACKAGE=1
+run_tests() { node --test --test-reporter=./test/runner/reporter.ts "$@"; }
 
-SEEDS=1..20 run_tests dist/test/simulation/restarts/restarts.long.js
+SEEDS=1..20 run_tests test/simulation/restarts/restarts.long.ts
 # These two tests spend most of their time waiting, so they can share the machine.
-run_tests --test-concurrency=2 dist/test/compatibility/upgrade/{store,stalled-queue}.js
-run_tests --test-concurrency=1 dist/test/compatibility/upgrade/{skipping,joining,backup,timelines,agent,sagas,new-rules,dashboard,rollout,cluster,installer}.js
-node dist/test/chaos/upgrade.js --base "$BASE_BUILD" "$@"
+run_tests --test-concurrency=2 test/compatibility/upgrade/{store,stalled-queue}.ts
+run_tests --test-concurrency=1 test/compatibility/upgrade/{skipping,joining,backup,timelines,agent,sagas,new-rules,dashboard,rollout,cluster,installer}.ts
+node test/chaos/upgrade.ts --base "$BASE_BUILD" "$@"

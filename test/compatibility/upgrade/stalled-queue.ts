@@ -23,7 +23,7 @@ interface ReceivedAlert {
 }
 
 /** Starts a manager, a worker and the receiver of a channel. The worker keeps the old release. */
-async function startCluster(t: Test, handlers = 'handlers.js') {
+async function startCluster(t: Test, handlers = 'handlers.ts') {
   const folder = temporary(t);
   const [machine, workerMachine] = [new Machine(folder, 'm1'), new Machine(folder, 'w1')];
   const receiver = await startReceiver(t);
@@ -33,7 +33,7 @@ async function startCluster(t: Test, handlers = 'handlers.js') {
     // The skipped time must neither end the worker's lease nor finish the upgrade.
     managerArgs: ['--lease', '10m', '--worker-heartbeat', '200ms', '--upgrade-after', '7d'],
     workerArgs: ['--handlers', join(workerMachine.folder, handlers)],
-    nodeArgs: ['--import', join(import.meta.dirname, 'skip-minutes.js')],
+    nodeArgs: ['--import', join(import.meta.dirname, 'skip-minutes.ts')],
     directory: folder,
     mainOf: (name) => (name === 'manager 1' ? machine : workerMachine).main,
   });
@@ -125,7 +125,7 @@ async function checkRollback(t: Test): Promise<void> {
 
 async function checkOutstandingUndo(t: Test): Promise<void> {
   const { cluster, workerMachine, listReceived, setChannel, changeRelease, skipTimeUntil } =
-    await startCluster(t, 'saga-handlers.js');
+    await startCluster(t, 'saga-handlers.ts');
   const { client } = cluster;
   const checkOldCommands = async (): Promise<void> => {
     t.match(await quorate(workerMachine, cluster, ['status']), { stdout: /m1/, stderr: '' });

@@ -29,6 +29,7 @@ const env = {
   HOME: directory,
   TMPDIR: directory,
   LANG: 'C.UTF-8',
+  TEST_PACKAGE: '1',
   WINEPREFIX: join(directory, 'prefix'),
   WINEDEBUG: '-all',
   // Without this, Wine offers to download .NET and a browser engine.

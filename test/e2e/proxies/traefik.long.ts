@@ -35,8 +35,8 @@ const RUNS: Record<string, ServiceDefinition> = {
   programs: { command: [process.execPath, SERVER] },
   containers: {
     image: IMAGE,
-    command: [process.execPath, '/server.mjs'],
-    mounts: [...MOUNTS, { source: SERVER, target: '/server.mjs', readOnly: true }],
+    command: [process.execPath, '/server.mts'],
+    mounts: [...MOUNTS, { source: SERVER, target: '/server.mts', readOnly: true }],
   },
 };
 const IDS = Object.keys(RUNS);

@@ -34,7 +34,7 @@ import {
 import { findRetryCause, type RetryCause } from '../../../../cluster/queries/tasks/retrying.ts';
 import { failureView, type TaskSnapshot, taskView } from '../../../../cluster/queries/views.ts';
 import type { ClusterState, RecordLookup } from '../../../../cluster/state/state.ts';
-import { findFinished, findHead } from '../../../../cluster/state/tasks/finished.ts';
+import { findHead, findSlot } from '../../../../cluster/state/tasks/finished.ts';
 import type { FinishedPack } from '../../../../cluster/state/tasks/finished-pack.ts';
 import type { TextReader } from '../../../../cluster/state/tasks/inputs-on-disk.ts';
 import { payloadsOf } from '../../../../cluster/state/tasks/payloads.ts';
@@ -522,9 +522,12 @@ class FinishedScan {
     const unfinished = state.tasks.get(id);
     if (unfinished !== undefined) return unfinished.queuedSeq > queuedSeq ? unfinished : null;
 
-    const finishedAgain = findFinished(state.finished, id, this.#lookup);
-    if (finishedAgain === null || !this.#isNewestFirst) return null;
-    return finishedAgain.status.finishedSeq > finishedSeq ? finishedAgain : null;
+    if (!this.#isNewestFirst || state.finishedSeq === finishedSeq) return null;
+
+    // PERF: a bulk retry leaves thousands of markers, so only a missed task is decoded.
+    const slot = findSlot(state.finished, id, this.#lookup);
+    const isMissed = slot !== null && !slot.isDeleted && slot.finishedSeq > finishedSeq;
+    return isMissed ? slot.getTask() : null;
   }
 }
 

@@ -150,6 +150,8 @@ export const RULES = {
   failedVersions: 11,
   /** A worker that has proved its `previousKey` moves its node to another join token. */
   tokenRotation: 11,
+  /** A finished task's record has the errors of its result and its last attempt only once. */
+  sharedErrors: 12,
 } as const satisfies Record<string, number>;
 
 export type Rule = keyof typeof RULES;

@@ -102,7 +102,9 @@ export const LINE_FEED = 10;
 export function encodeUnfinishedPack(tasks: readonly FullTask[]): Uint8Array {
   const text =
     untouchedPackText(tasks) ??
-    [JSON.stringify(tasks.map((task) => task.id)), ...tasks.map(encodeTask)].join('\n');
+    [JSON.stringify(tasks.map((task) => task.id)), ...tasks.map((task) => encodeTask(task))].join(
+      '\n',
+    );
   return encodeVersioned(RECORD_VERSION, text);
 }
 

@@ -1,25 +1,28 @@
 /*
  * Encodes one task as a line of a record. The line is a JSON array, followed by the input of a
  * handler (packing.ts). The array has the task's spec, the number of a form, and the fields of that
- * form. The two most common cases have short forms:
+ * form. The most common cases have shorter forms:
  *
  * - UNTOUCHED: Nothing has happened to the task since its submit.
  * - FIRST_TRY: The task has succeeded in its first attempt.
+ * - SHARED_ERRORS: Like ANY, but the last attempt leaves out its `errors`, because the result has
+ *   the same. Their stack is most of the line of a failed task.
  * - ANY: Every other task.
  */
 
 import type { Epoch, NodeId, Revision } from '../../model/ids.ts';
 import {
   type Attempt,
+  type AttemptResult,
   type FullSpec,
   type FullTask,
   NEW_ATTEMPT,
   NEW_STATUS,
 } from '../../model/task.ts';
-import { createTask } from '../../model/tasks/spec.ts';
+import { createTask, withStatus } from '../../model/tasks/spec.ts';
 import type { ClusterTime } from '../../model/time.ts';
 import { asBuffer, CodecError } from './bytes.ts';
-import { hasDefaults, type PackedFields, packFields, pickFields } from './fields.ts';
+import { hasDefaults, type PackedFields, packFields, pickFields, sameFields } from './fields.ts';
 import {
   jsonWithTexts,
   packOptions,
@@ -35,6 +38,7 @@ import {
 const UNTOUCHED = 0;
 const FIRST_TRY = 1;
 const ANY = 2;
+const SHARED_ERRORS = 3;
 
 type UntouchedTask = readonly [submittedAt: number, submittedRevision: Revision, queuedSeq: number];
 
@@ -63,12 +67,17 @@ type AnyTask = readonly [
   result: unknown,
 ];
 
-/** A task as one line of its pack: JSON, then the input of a handler. */
-export function encodeTask(task: FullTask): string {
+/**
+ * A task as one line of its pack: JSON, then the input of a handler. `mayShareErrors` needs the rule
+ * `sharedErrors`.
+ */
+export function encodeTask(task: FullTask, mayShareErrors = false): string {
   const packed: unknown[] = [task.id, packRun(task.run), packOptions(task)];
   if (isUntouched(task))
     packed.push(UNTOUCHED, task.submitted.at, task.submitted.revision, task.queuedSeq);
   else if (isFirstTry(task)) packed.push(FIRST_TRY, ...packFirstTry(task));
+  else if (mayShareErrors && repeatsErrors(task.status))
+    packed.push(SHARED_ERRORS, ...packAny(withLastErrors(task, NEW_ATTEMPT.errors)));
   else packed.push(ANY, ...packAny(task));
   return jsonWithTexts(packed, tabbedInput(task));
 }
@@ -90,6 +99,21 @@ function isFirstTry({ status }: FullTask): boolean {
   return (
     attemptMatchesTask && hasDefaults(OTHER_ATTEMPT, first) && hasDefaults(OTHER_STATUS, status)
   );
+}
+
+function repeatsErrors({ attempts, result }: FullTask['status']): boolean {
+  const last = attempts.at(-1);
+  if (last === undefined || result === null || result.errors.length === 0) return false;
+  return sameFields(ERRORS_FIELD, last, result);
+}
+
+const ERRORS_FIELD: Pick<Attempt, 'errors'> = { errors: NEW_ATTEMPT.errors };
+
+/** A copy of the task, in which the last attempt has these errors. */
+function withLastErrors(task: FullTask, errors: Attempt['errors']): FullTask {
+  const { attempts } = task.status;
+  const last = { ...(attempts.at(-1) as Attempt), errors };
+  return withStatus(task, { attempts: attempts.with(-1, last) });
 }
 
 /** PERF: the result is copied, because the copy gets V8's fast layout. */
@@ -174,6 +198,10 @@ function unpackTask(packed: readonly unknown[], readInput: () => string): FullTa
       return unpackFirstTry(spec, rest as FirstTryTask);
     case ANY:
       return unpackAny(spec, rest as AnyTask);
+    case SHARED_ERRORS: {
+      const task = unpackAny(spec, rest as AnyTask);
+      return withLastErrors(task, (task.status.result as AttemptResult).errors);
+    }
     default:
       throw new RangeError('unknown form of a task');
   }

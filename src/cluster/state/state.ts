@@ -45,12 +45,7 @@ import { Services } from './services/services.ts';
 import { AttemptLogs } from './steps/attempt-logs.ts';
 import { Histories } from './steps/histories.ts';
 import { Deadlines } from './tasks/deadlines.ts';
-import {
-  createFinishedTasks,
-  type FinishedTasks,
-  type PackCache,
-  type RecordLookup,
-} from './tasks/finished.ts';
+import { createFinishedTasks, type FinishedTasks, type RecordLookup } from './tasks/finished.ts';
 import type { PackBudget } from './tasks/pack-budget.ts';
 import { PayloadStore } from './tasks/payloads.ts';
 import { TaskStore } from './tasks/unfinished.ts';
@@ -291,8 +286,6 @@ export interface ApplyContext {
   readonly removed: TaskEntry[];
   /** Counts the packs of the tasks that change during `doBoundedWork`. Otherwise null. */
   packBudget: PackBudget | null;
-  /** Only for `findCachedSlot` (finished.ts). */
-  packs?: PackCache;
 }
 
 /**

@@ -133,7 +133,7 @@ const checkLimit = (
     : null;
 
 /** What the check of a command reads, within `apply` or before the command is proposed. */
-export interface CheckContext extends Pick<ApplyContext, 'state' | 'lookup' | 'packs'> {
+export interface CheckContext extends Pick<ApplyContext, 'state' | 'lookup'> {
   /** What the commands that were checked before will add. Each check adds its own command. */
   readonly planned?: Record<'bytes' | 'queues' | 'services', number>;
 }

@@ -44,6 +44,8 @@ export const RULES_OUTSIDE_APPLY: Partial<Record<Rule, string>> = {
   longStepNames: 'test/unit/sdk/steps/long-names.test.ts',
   coveredImageVolumes: 'test/integration/services/image-volumes.test.ts',
   isolatedRestores: 'test/integration/backups/safeguards.test.ts',
+  // This rule changes how a task is written, and not what the state is.
+  sharedErrors: 'test/unit/cluster/codec/task-record.test.ts',
   queueControlGrants: 'test/integration/manager/access/queue-control.test.ts',
 };
 

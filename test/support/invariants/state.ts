@@ -368,6 +368,10 @@ function checkFinished({ counts, finished, finishedSeq }: ClusterState): void {
   );
   for (const [first, pack] of dirty)
     invariant(pack === (unflushed.get(first) ?? null), 'memory has the unwritten packs', first);
+  for (const first of finished.cache.packs.keys()) {
+    const isStored = !unflushed.has(first) && !dirty.has(first);
+    invariant(isStored, 'the cache has no pack that has changed', first);
+  }
   const { open } = finished;
   invariant(open === null || unflushed.get(open.header.first) === open, 'memory has the open pack');
 

@@ -32,6 +32,7 @@ import { getStopCause, hasBegun, hasHistory, isFree } from '../../../model/tasks
 import { isBeforeRollout, isPreflight } from '../../../model/tasks/kind.ts';
 import type { ClusterTime } from '../../../model/time.ts';
 import { invariant } from '../../../model/util/invariant.ts';
+import { hasRule } from '../../../model/versions.ts';
 import { STOP_LEVELS, type Stop, workflowOf } from '../../../model/workflow.ts';
 import { listOpenChildren } from '../../queries/steps/history.ts';
 import { getQueueSettings } from '../../state/queues/table.ts';
@@ -501,7 +502,8 @@ function archiveTask(
     getMembersExpiry(context, task, finalState),
     getUndoState(finished) === 'outstanding' ? UNTIL_UNDONE : 0,
   );
-  addFinished(state.finished, finished, keepUntil);
+  const mayShareErrors = hasRule(state, 'sharedErrors');
+  addFinished(state.finished, finished, keepUntil, { mayShareErrors });
   if (
     nextKeyHolder !== null &&
     enqueueUnlessBlocked(state, state.tasks.get(nextKeyHolder) as TaskEntry)

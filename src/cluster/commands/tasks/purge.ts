@@ -36,7 +36,6 @@ import { getEventQueues } from '../../state/events/recorder.ts';
 import { isKeptByHalt, removeHalt } from '../../state/queues/ordered-groups.ts';
 import type { ApplyContext, ClusterState } from '../../state/state.ts';
 import {
-  findCachedSlot,
   findRemains,
   findSlot,
   listSlots,
@@ -132,7 +131,7 @@ export function deleteTask(context: ApplyContext, id: TaskId, removal: Removal):
 export function markRetried(context: ApplyContext, task: Task): void {
   const { state: outcome } = task.status;
   const { state } = context;
-  const slot = findCachedSlot(context, task.id) as Slot;
+  const slot = findSlot(state.finished, task.id, context.lookup) as Slot;
   if (!slot.isDeleted && isJob(task.options)) state.counts[outcome]--;
   if (typeof task.status.result?.payload === 'object')
     deletePayload(state, task.status.result.payload.id);

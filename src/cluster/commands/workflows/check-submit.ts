@@ -45,7 +45,7 @@ import {
   specBytes,
 } from '../../state/sizes.ts';
 import type { ApplyContext, ClusterState } from '../../state/state.ts';
-import { findCachedSlot, findSlot } from '../../state/tasks/finished.ts';
+import { findSlot } from '../../state/tasks/finished.ts';
 import {
   type CheckContext,
   checkQueueShare,
@@ -213,7 +213,8 @@ function checkDependencies(
 function isVisibleTask(context: CheckContext, id: TaskId, scope: TaskLinks['scope']): boolean {
   const unfinished = context.state.tasks.get(id);
   // A slot is the record of a finished task. It is null if the id is unknown.
-  const slot = unfinished === undefined ? findCachedSlot(context, id) : undefined;
+  const slot =
+    unfinished === undefined ? findSlot(context.state.finished, id, context.lookup) : undefined;
   const exists = slot !== null && slot?.isDeleted !== true;
   return (
     exists && (scope === undefined || canSee(scope, (unfinished ?? slot?.getTask()) as FullSpec))

@@ -136,11 +136,11 @@ export class FinishedPack {
     return !isRuledOut && hasReplacingKey(this.#getLine(offset));
   }
 
-  add(task: FullTask, queue: string, heldUntil: ClusterTime): void {
+  add(task: FullTask, queue: string, heldUntil: ClusterTime, mayShareErrors: boolean): void {
     this.#mergeNewLines();
     const { header } = this;
-    const line = header.ids.length === 0 ? encodeTask(task) : `\n${encodeTask(task)}`;
-    this.#append(line);
+    const line = encodeTask(task, mayShareErrors);
+    this.#append(header.ids.length === 0 ? line : `\n${line}`);
 
     const parentOrOwner = task.own.links?.parent ?? task.own.links?.owner;
     if (parentOrOwner) header.members.push(header.ids.length);

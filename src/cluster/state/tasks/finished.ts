@@ -12,7 +12,8 @@
  *    finish hours apart.
  * 2. Unflushed: The pack is closed, but its current content cannot be read from disk yet, so the
  *    pack stays in memory.
- * 3. Stored: The pack is read from disk when it is needed.
+ * 3. Stored: The pack is read from disk when it is needed, and then stays in a small cache until
+ *    it changes or the cache is full.
  *
  * Each task has a *slot*, which is numbered by the task's finishedSeq. Removing a task replaces its
  * slot with a tombstone, and makes the pack unflushed again. A pack with nothing left in it is
@@ -83,6 +84,11 @@ export interface FinishedTasks {
   addedBytes: number;
   /** The open pack, and the packs whose current content may not be readable on disk yet. */
   readonly unflushed: Map<number, FinishedPack>;
+  /**
+   * Stored packs that were read lately, none of which is in `unflushed`. `bytes` counts all that was
+   * added since the cache was last emptied. PERF: neighbouring tasks are often read together.
+   */
+  readonly cache: { readonly packs: Map<number, FinishedPack>; bytes: number };
   /** Packs that begin after this finishedSeq have no record. */
   writtenSeq: number;
 }
@@ -167,6 +173,10 @@ export class Slot {
 export const OR_NEWER = 1;
 /** The writes of the state are numbered from 1. */
 const ALREADY_DURABLE = 0;
+/** Enough for about 15,000 small tasks. */
+const MAX_CACHED_BYTES = 6 << 20;
+/** About what the header of a full pack takes on the heap. */
+const DECODED_HEADER_BYTES = 8 << 10;
 
 /** The slots up to finishedSeq `upTo` and those in the ascending `seqs`, except for empty ones. */
 export function listSlots(
@@ -208,6 +218,7 @@ export const createFinishedTasks = (): FinishedTasks => ({
   dirtyCount: 0,
   addedBytes: 0,
   unflushed: new Map(),
+  cache: { packs: new Map(), bytes: 0 },
   writtenSeq: 0,
 });
 
@@ -215,7 +226,12 @@ export const createFinishedTasks = (): FinishedTasks => ({
  * Adds a task to the open pack. The task will not be purged before `keepUntil`. PERF: the task is
  * encoded at once, so that its objects are freed while they are young.
  */
-export function addFinished(finished: FinishedTasks, task: FullTask, keepUntil: ClusterTime): void {
+export function addFinished(
+  finished: FinishedTasks,
+  task: FullTask,
+  keepUntil: ClusterTime,
+  { mayShareErrors = false } = {},
+): void {
   const { finishedSeq } = task.status;
   if (!finished.open?.accepts(finishedSeq)) closePack(finished);
   finished.open ??= FinishedPack.create(finishedSeq);
@@ -226,14 +242,14 @@ export function addFinished(finished: FinishedTasks, task: FullTask, keepUntil: 
   const offset = header.ids.length;
   let head: PackSummary;
   if (offset === 0) {
-    open.add(task, queueOf(task), keepUntil);
+    open.add(task, queueOf(task), keepUntil, mayShareErrors);
     head = toPackSummary(header);
     heads.push(head);
   } else {
     head = heads.at(-1) as PackSummary;
     // Subtract the old size first, because the head shares the hashes that `add` extends.
     finished.headBytes -= headBytes(head);
-    open.add(task, queueOf(task), keepUntil);
+    open.add(task, queueOf(task), keepUntil, mayShareErrors);
     addToSummary(head, header, offset);
   }
   finished.headBytes += headBytes(head);
@@ -280,12 +296,14 @@ function markPack(finished: FinishedTasks, pack: FinishedPack): void {
   pack.writeSeq = Number.POSITIVE_INFINITY;
   finished.dirty.set(first, pack);
   finished.unflushed.set(first, pack);
+  finished.cache.packs.delete(first);
 }
 
 function deletePack(finished: FinishedTasks, pack: FinishedPack): void {
   const { first } = pack.header;
   if (finished.open === pack) finished.open = null;
   finished.unflushed.delete(first);
+  finished.cache.packs.delete(first);
   // A pack that was never written has no record to delete.
   if (first > finished.writtenSeq) finished.dirty.delete(first);
   else finished.dirty.set(first, null);
@@ -334,15 +352,10 @@ function countSlot(
 }
 
 /** The slot of a finished task, or of a deleted one whose id is still remembered; or null. */
-export function findSlot(
-  finished: FinishedTasks,
-  id: TaskId,
-  lookup: RecordLookup,
-  cache?: PackCache,
-): Slot | null {
+export function findSlot(finished: FinishedTasks, id: TaskId, lookup: RecordLookup): Slot | null {
   if (finished.index.size === 0) return null;
   return finished.index.find(id, (first) => {
-    const pack = readPack(finished, first, lookup, cache);
+    const pack = readPack(finished, first, lookup);
     const offset = pack.header.ids.lastIndexOf(id);
     const state = pack.header.states[offset];
     return state === 'deleted' || holdsTask(state) ? new Slot(pack, offset) : null;
@@ -359,28 +372,16 @@ export function findFinished(
   return slot === null || slot.isDeleted ? null : slot.getTask();
 }
 
-/** Decoded packs, for many lookups in a row. Valid only until the code yields or the batch ends. */
-export type PackCache = Map<number, FinishedPack>;
-const MAX_CACHED_PACKS = 256;
-
 export interface FinishedReader {
   readonly state: { readonly finished: FinishedTasks };
   readonly lookup: RecordLookup;
-  packs?: PackCache;
-}
-
-/** Like `findSlot`, for many lookups in a row. */
-export function findCachedSlot(reader: FinishedReader, id: TaskId): Slot | null {
-  reader.packs ??= new Map();
-  return findSlot(reader.state.finished, id, reader.lookup, reader.packs);
 }
 
 /**
  * The finished task, or what is kept of a deleted one for other tasks (commands/tasks/purge.ts).
  */
-export function findRemains(reader: FinishedReader, id: TaskId): FullTask | null {
-  const slot = findCachedSlot(reader, id);
-  const task = slot?.getTask();
+export function findRemains({ state, lookup }: FinishedReader, id: TaskId): FullTask | null {
+  const task = findSlot(state.finished, id, lookup)?.getTask();
   // A deleted task whose outcome was not kept has the finishedSeq 0.
   return task === undefined || task.status.finishedSeq === 0 ? null : task;
 }
@@ -414,25 +415,39 @@ export function readPack(
   finished: FinishedTasks,
   first: number,
   lookup: RecordLookup,
-  cache?: PackCache,
 ): FinishedPack {
-  const pack = finished.unflushed.get(first) ?? cache?.get(first);
-  if (pack !== undefined) return pack;
+  const inMemory = findInMemory(finished, first);
+  if (inMemory !== undefined) return inMemory;
 
-  const decoded = FinishedPack.decode(readRecord(first, lookup));
-  if (cache?.size === MAX_CACHED_PACKS) cache.clear();
-  cache?.set(first, decoded);
-  return decoded;
+  const record = readRecord(first, lookup);
+  const pack = FinishedPack.decode(record);
+
+  const { cache } = finished;
+  if (cache.bytes >= MAX_CACHED_BYTES) {
+    cache.packs.clear();
+    cache.bytes = 0;
+  }
+  cache.packs.set(first, pack);
+  cache.bytes += record.length + DECODED_HEADER_BYTES;
+  return pack;
 }
 
-/** Like `readPack`, but returns null without parsing anything if the lines are not wanted. */
+const findInMemory = (
+  { unflushed, cache }: FinishedTasks,
+  first: number,
+): FinishedPack | undefined => unflushed.get(first) ?? cache.packs.get(first);
+
+/**
+ * Like `readPack`, but returns null without parsing anything if the lines are not wanted. It adds
+ * nothing to the cache, because a search reads each pack once.
+ */
 export function readPackIf(
   finished: FinishedTasks,
   first: number,
   lookup: RecordLookup,
   isWanted: (lines: Buffer) => boolean,
 ): FinishedPack | null {
-  const pack = finished.unflushed.get(first);
+  const pack = findInMemory(finished, first);
   if (pack !== undefined) return isWanted(pack.lines) ? pack : null;
 
   const record = readRecord(first, lookup);

@@ -9,11 +9,7 @@ import { findTask } from '../../../../cluster/queries/views.ts';
 import { isInPausedGroup } from '../../../../cluster/state/queues/groups.ts';
 import { findQueueBlocker } from '../../../../cluster/state/queues/start-blockers.ts';
 import type { TaskEntry } from '../../../../cluster/state/state.ts';
-import {
-  type FinishedReader,
-  findCachedSlot,
-  type Slot,
-} from '../../../../cluster/state/tasks/finished.ts';
+import { findSlot, type Slot } from '../../../../cluster/state/tasks/finished.ts';
 import { canSee, scopeOf } from '../../../../model/access/scope.ts';
 import { type TaskId, taskId } from '../../../../model/ids.ts';
 import type { FullTask, Task, TaskState } from '../../../../model/task.ts';
@@ -70,8 +66,6 @@ export class Selection {
   readonly missing = new Set<string>();
   readonly #source: ListSource;
   readonly #filter: Filter;
-  /** PERF: neighbouring tasks share a pack. The packs stay valid until the next log entry. */
-  #reader: (FinishedReader & { readonly revision: number }) | null = null;
 
   /** Throws QuorateError invalidRequest. */
   constructor(
@@ -118,9 +112,7 @@ export class Selection {
   /** Null if the task is unfinished or gone. PERF: unlike `find`, this does not decode the task. */
   findFinishedSlot(id: TaskId): Slot | null {
     const { state, finished: lookup } = this.replica;
-    const { revision } = state;
-    if (this.#reader?.revision !== revision) this.#reader = { state, lookup, revision };
-    const slot = findCachedSlot(this.#reader, id);
+    const slot = findSlot(state.finished, id, lookup);
     return slot === null || slot.isDeleted ? null : slot;
   }
 

@@ -207,6 +207,7 @@ t.test(
     t.ok(packs >= 4, `${packs} packs`);
     const countPacksRead = async (filter: Partial<TaskPageOptions['filter']>): Promise<number> => {
       read.length = 0;
+      leader.replica.state.finished.cache.packs.clear();
       t.equal((await readTaskPage(source, optionsFor(filter), null, TASK_COUNT)).next, null);
       return new Set(read).size;
     };
@@ -275,6 +276,32 @@ t.test('a task retried after the unfinished tasks were read is listed exactly on
     t.equal(ids.length, TASK_COUNT);
     t.equal(new Set(ids).size, TASK_COUNT);
   }
+});
+
+t.test('the marker of a retry leads to its task only if the list has missed it', async (t) => {
+  const sim = await VirtualCluster.open();
+  const { leader } = sim;
+  const change = async (route: 'retryTask' | 'cancelTask' | 'deleteTask', ...ids: string[]) => {
+    for (const id of ids) await sim.wait(sim.call(leader, route, { params: { id }, body: {} }));
+  };
+  const list = (query: object): Promise<ResponseOf<'listTasks'>> =>
+    sim.wait(sim.call(leader, 'listTasks', { query: { state: 'cancelled', ...query } }));
+
+  const ids = ['listed', 'missed', 'deleted'];
+  const body = ids.map((id) => ({ id, run: { type: 'handler', name: 'mail' } }));
+  await sim.wait(sim.call(leader, 'submitTasks', { body }));
+  await change('cancelTask', ...ids);
+  await change('retryTask', ...ids);
+  await change('cancelTask', 'listed');
+  const first = await list({ limit: 1 });
+
+  await change('cancelTask', 'missed', 'deleted');
+  await change('deleteTask', 'deleted');
+  const rest = await list({ cursor: first.cursor });
+  t.same(
+    [first, rest].map(({ tasks }) => tasks.map(({ id }) => id)),
+    [['listed'], ['missed']],
+  );
 });
 
 t.test('pages of schedules and nodes end at a size, and the next one has the rest', async (t) => {

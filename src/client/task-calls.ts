@@ -18,6 +18,7 @@ import { type StreamEvent, type StreamOptions, StreamReader } from './stream.ts'
 import { Followers } from './tasks/log-polls.ts';
 import { type FetchLogPage, type LogChunk, type LogOptions, readLog } from './tasks/logs.ts';
 import { estimateBytes, withPayload } from './tasks/payloads.ts';
+import { TaskReader } from './tasks/read.ts';
 import { getSuccessor } from './tasks/shared-task.ts';
 import { SubmitBatcher } from './tasks/submit-batcher.ts';
 import { type GetTaskOptions, TaskWaiter, type WaitOptions } from './tasks/wait.ts';
@@ -51,6 +52,7 @@ export class TaskCalls<Name extends string, Work extends AnyWork> {
   readonly timeoutMs: number;
   protected readonly caller: Caller;
   readonly #batcher: SubmitBatcher;
+  readonly #reader: TaskReader;
   readonly #waiter: TaskWaiter;
   readonly #followers: Followers;
   readonly #streams: StreamReader;
@@ -64,6 +66,7 @@ export class TaskCalls<Name extends string, Work extends AnyWork> {
     this.caller = caller;
     this.timeoutMs = caller.timeoutMs;
     this.#batcher = new SubmitBatcher({ context: caller.context, ...caller.limitsFor() });
+    this.#reader = new TaskReader(caller);
     this.#waiter = new TaskWaiter(caller, waitsEndInOutage);
     this.#followers = new Followers(caller.context.clock);
     this.#streams = new StreamReader(caller, this.#followers, waitsEndInOutage);
@@ -140,25 +143,22 @@ export class TaskCalls<Name extends string, Work extends AnyWork> {
 
   /**
    * Returns a task with its options, attempts and result. With `wait`, the call resolves when the
-   * task has finished or when that time has passed, so check the task's `state`.
+   * task has finished or when that time has passed, so check the task's `state`. Concurrent calls
+   * without options share a request, but each call has its own outcome.
    * @throws QuorateError taskNotFound. You also get this error if the task's retention has ended,
    * or if the task is in a queue that the token cannot see.
    */
-  async getTask(id: string, options: GetTaskOptions = {}): Promise<TaskView> {
-    return this.caller.request(
-      'getTask',
-      { params: { id }, query: { ...options } },
-      this.caller.limitsFor(options.wait),
-    );
+  getTask(id: string, options: GetTaskOptions = {}): Promise<TaskView> {
+    return this.#reader.getTask(id, options);
   }
 
   /**
-   * Like `getTask`, but concurrent calls share a request. Returns null if the managers refuse to
-   * share the request, or do not answer within `tryTimeout`.
+   * Like `getTask`, but it never makes a request of its own. Returns null if the managers refuse to
+   * share a request, or do not answer within `tryTimeout`.
    * @internal
    */
   getSnapshot(id: string): Promise<TaskView | null> {
-    return this.#waiter.getSnapshot(id);
+    return this.#reader.getSnapshot(id);
   }
 
   /**

@@ -81,6 +81,7 @@ class RemoteSet {
 export class WaitSet<Result = TaskView> {
   readonly #caller: Caller;
   readonly #context: RetryContext;
+  readonly #pollMs: number;
   readonly #waits = new Map<number, Wait>();
   #remote = new RemoteSet([]);
   /** A *key* identifies a wait in requests and results. Later waits have higher keys. */
@@ -89,8 +90,13 @@ export class WaitSet<Result = TaskView> {
   /** After the managers have rejected a request, all waits are `refused` until this time. */
   #availableAt = Number.NEGATIVE_INFINITY;
 
-  constructor(caller: Caller) {
+  /**
+   * A set whose waits are all `immediate` has a `pollMs` of 0. Its poll returns at once, so new waits
+   * go with the next poll, and need no update.
+   */
+  constructor(caller: Caller, pollMs = POLL_MS) {
     this.#caller = caller;
+    this.#pollMs = pollMs;
     this.#context = { ...caller.context, transport: new OverlappingTransport(caller.context) };
   }
 
@@ -160,7 +166,7 @@ export class WaitSet<Result = TaskView> {
 
     if (!open.has('poll')) void this.#send('poll');
 
-    const canUpdate = id !== null && !open.has('update');
+    const canUpdate = this.#pollMs > 0 && id !== null && !open.has('update');
     const hasChangesLeft = added.size + removed.length > 0;
     if (canUpdate && hasChangesLeft) void this.#send('update');
   }
@@ -169,9 +175,9 @@ export class WaitSet<Result = TaskView> {
   async #send(kind: RequestKind): Promise<void> {
     const remote = this.#remote;
     const nextKeyAtSend = this.#nextKey;
-    const query = kind === 'poll' ? { wait: POLL_MS } : {};
-    const willBeCopied =
-      kind === 'poll' && remote.id !== null && this.#context.managers.mayBeBalanced;
+    const query = kind === 'poll' ? { wait: this.#pollMs } : {};
+    const isLongPoll = kind === 'poll' && this.#pollMs > 0;
+    const willBeCopied = isLongPoll && remote.id !== null && this.#context.managers.mayBeBalanced;
     remote.open.add(kind);
 
     try {
@@ -181,7 +187,7 @@ export class WaitSet<Result = TaskView> {
         { params: {}, query, body: remote.takeChanges(willBeCopied) },
         {
           attemptMs: this.#caller.limitsFor(query.wait).attemptMs,
-          timeoutMs: this.#caller.limitsFor(POLL_MS).timeoutMs,
+          timeoutMs: this.#caller.limitsFor(this.#pollMs).timeoutMs,
           signal: remote.dropped.signal,
         },
       );

@@ -146,13 +146,6 @@ export class TaskWaiter {
     throw new WaitTimeoutError(id, timeoutMs, task);
   }
 
-  /** See Client.getSnapshot. */
-  async getSnapshot(taskId: string): Promise<TaskView | null> {
-    const deadlineAt = this.#clock.nowMs() + this.#caller.limitsFor().attemptMs;
-    const outcome = await this.#set.wait({ taskId, immediate: true }, deadlineAt, undefined);
-    return outcome === 'refused' || outcome === 'expired' ? null : outcome;
-  }
-
   async #poll(poll: Poll): Promise<TaskView | 'expired' | 'outage'> {
     const { managers } = this.#caller.context;
     const isWorthSharing = this.#openWaits > 1 || managers.mayBeBalanced;

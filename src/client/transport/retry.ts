@@ -50,6 +50,8 @@ export interface RetryLimits {
   /** The limit for one attempt at one manager. */
   readonly attemptMs: number;
   readonly signal?: AbortSignal;
+  /** When `timeoutMs` began, if the call has already tried another route. Default: now. */
+  readonly startedAt?: number;
   /** When an earlier operation began that may have carried out the same submit. */
   readonly ambiguousSince?: number | undefined;
   /** Asks for a large page of a log. Only the first attempt does, because the link may have slowed. */
@@ -221,7 +223,7 @@ class Operation<Name extends RouteName> {
     this.#name = name;
     this.#input = input;
     this.#limits = limits;
-    this.startedAt = context.clock.nowMs();
+    this.startedAt = limits.startedAt ?? context.clock.nowMs();
     this.#deadlineAt = this.startedAt + limits.timeoutMs;
     this.#ambiguousSince = limits.ambiguousSince;
 

@@ -37,7 +37,11 @@ const CUT = { kind: 'unreachable', sent: true, reason: 'status 502', retryAfterM
 const TEAM: Caller = { ...ANONYMOUS, role: 'read', token: 'team', queues: ['work'] };
 
 /** Starts a cluster with `count` pending tasks (t0, t1, ...), and a client behind the balancer. */
-async function open(count: number, caller: Caller | null = null) {
+async function open(
+  count: number,
+  caller: Caller | null = null,
+  options: { requestTimeout?: number } = {},
+) {
   // Calls between virtual managers carry no credentials, so a `caller` needs a single manager.
   const sim = await VirtualCluster.open({ managers: caller === null ? 3 : 1 });
   const ids = Array.from({ length: count }, (_, index) => `t${index}`);
@@ -57,6 +61,8 @@ async function open(count: number, caller: Caller | null = null) {
     toLose: 0,
     /** Whether the managers act like a release without wait sets. */
     isOld: false,
+    /** Can delay a response that the manager has already made. */
+    beforeResponse: (): Promise<void> | void => {},
   };
   const balancer = {
     /** Whether the next request goes to a manager that will never respond. */
@@ -84,6 +90,7 @@ async function open(count: number, caller: Caller | null = null) {
       const valid = getInputParser(name)(input);
       const context = { caller, ...(signal && { signal }) };
       const response = await sim.call(manager, name as JsonRoute, valid, context);
+      await proxy.beforeResponse();
       if (name === 'pollWaits' && proxy.toLose > 0) {
         proxy.toLose -= 1;
         return CUT;
@@ -112,10 +119,12 @@ async function open(count: number, caller: Caller | null = null) {
     transport,
     clock,
     random: sim.random,
+    ...options,
   });
 
   return {
     sim,
+    clock,
     ids,
     proxy,
     balancer,
@@ -524,3 +533,104 @@ t.test('a page of a stream has only the new chunks, and bad chunks are refused',
   const restarted = { isRestarted: true, items: [{ values: [1, 2] }] };
   t.match(await read({ cursor: fromOtherTimeline }), restarted);
 });
+
+t.test('concurrent reads share a request, and each has its own outcome', async (t) => {
+  const { sim, client, ids, proxy } = await open(50, TEAM);
+  const other = { id: 'other', run: { type: 'handler', name: 'payroll' } };
+  await sim.wait(sim.call(sim.leader, 'submitTask', { body: other }));
+  await sim.wait(client.getTask('t0'));
+  await sim.elapse(1000);
+  t.equal(proxy.sentIds, 0, 'a lone read is a plain request');
+
+  const turn = proxy.turn;
+  const tasks = await sim.wait(Promise.all([...ids, 't0'].map((id) => client.getTask(id))));
+  t.same([tasks.map(({ id }) => id), proxy.turn - turn], [[...ids, 't0'], 1]);
+  t.ok(tasks[0] !== tasks.at(-1), 'two reads of one task get two objects');
+
+  const describe = (id: string): Promise<unknown> =>
+    client.getTask(id).catch((error: QuorateError) => ({ ...error, message: error.message }));
+  const mixed = ['t1', 'missing', 'other', 'x'.repeat(2000), 't2'];
+  const alone: unknown[] = [];
+  for (const id of mixed) alone.push(await sim.wait(describe(id)));
+
+  const { sentIds } = proxy;
+  t.same(await sim.wait(Promise.all(mixed.map(describe))), alone);
+  t.equal(proxy.sentIds - sentIds, 4, 'only the malformed id is sent alone');
+  t.match(alone[2], { code: 'taskNotFound' });
+});
+
+t.test('reads with options do not share a request', async (t) => {
+  const { sim, client, ids, proxy } = await open(5);
+  await sim.elapse(1000);
+  await sim.wait(Promise.all(ids.map((id) => client.getTask(id, { consistency: 'stale' }))));
+  await sim.wait(Promise.all(ids.map((id) => client.getTask(id, { wait: 100 }))));
+  t.equal(proxy.sentIds, 0);
+});
+
+t.test('a shared read sees a change that an open read of the same task has missed', async (t) => {
+  const { sim, client, ids, proxy, cancel } = await open(3);
+  const readStates = () => Promise.all(ids.map(async (id) => (await client.getTask(id)).state));
+  await sim.wait(readStates());
+
+  const { promise, resolve } = Promise.withResolvers<void>();
+  let isHeld = false;
+  proxy.beforeResponse = () => {
+    isHeld = true;
+    return promise;
+  };
+  const early = readStates();
+  await sim.until(() => isHeld, 'the response is on its way');
+  await cancel(...ids);
+  const late = readStates();
+  await sim.elapse(10);
+  t.equal(proxy.open, 1, 'the later reads wait for the next poll');
+
+  resolve();
+  t.same(await sim.wait(early), Array(3).fill('pending'));
+  t.same(await sim.wait(late), Array(3).fill('cancelled'));
+});
+
+t.test('shared reads outlast a lost response, a hung manager and a failover', async (t) => {
+  const { sim, client, ids, proxy, balancer } = await open(20);
+  const readIds = () => Promise.all(ids.map(async (id) => (await client.getTask(id)).id));
+  await sim.wait(readIds());
+
+  proxy.toLose = 1;
+  t.same(await sim.wait(readIds(), 1000), ids);
+
+  const hungTurn = proxy.turn + 1;
+  balancer.isHung = () => proxy.turn === hungTurn;
+  t.same(await sim.wait(readIds(), 1000), ids);
+
+  await sim.crash(sim.leader);
+  t.same(await sim.wait(readIds(), 30_000), ids);
+});
+
+t.test('if a proxy forbids wait sets, each read makes its own request', async (t) => {
+  const { sim, client, ids, proxy } = await open(5);
+  proxy.isOld = true;
+  const tasks = await sim.wait(Promise.all(ids.map((id) => client.getTask(id))), 1000);
+  t.same(
+    tasks.map(({ id }) => id),
+    ids,
+  );
+});
+
+for (const requestTimeout of [1000, 30_000])
+  t.test(`in an outage, a shared read fails after its own ${requestTimeout} ms`, async (t) => {
+    const { sim, client, clock, ids, balancer } = await open(3, null, { requestTimeout });
+    await sim.wait(client.getTask('t0'));
+    balancer.isHung = () => true;
+
+    const timeRead = async (id: string) => {
+      const startedAt = clock.nowMs();
+      const error = await client.getTask(id).catch((caught: QuorateError) => caught);
+      return { error, isOnTime: Math.abs(clock.nowMs() - startedAt - requestTimeout) < 100 };
+    };
+    const early = ids.map(timeRead);
+    await sim.elapse(300);
+    const outcomes = await sim.wait(Promise.all([...early, ...ids.map(timeRead)]), 60_000);
+
+    const message = new RegExp(`^GET /v1/tasks/:id did not succeed within ${requestTimeout} ms`);
+    t.match(outcomes, Array(6).fill({ error: { code: 'noLeader', message }, isOnTime: true }));
+  });

@@ -1,14 +1,16 @@
 import type { IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
 import type { WebSocket } from 'ws';
+import { isId } from '../../model/ids.ts';
 import type { RequestInput } from '../../protocol/http.ts';
 import type { LocalRequest } from '../../protocol/local-messages.ts';
 import type { RouteName } from '../../protocol/routes.ts';
 import {
   GOING_AWAY,
   MAX_SOCKET_BODY_BYTES,
-  OFFER_HEADER,
-  SUBMIT_SOCKET_PATH,
+  SOCKET_ROUTES,
+  SOCKETS,
+  type SocketRoute,
 } from '../../protocol/submit-socket.ts';
 import { bearer } from '../../protocol/token.ts';
 import type { RequestOptions, RequestResult } from '../../protocol/transport.ts';
@@ -41,15 +43,26 @@ interface SubmitSocket {
   idleTimer?: Timer;
 }
 
-/** HTTP, and a submit socket (protocol/submit-socket.ts) while the client keeps submitting. */
+/** The socket of one route, and the offers that lead to the next socket. */
+class Lane {
+  /** The newest socket. An older socket gets no further call, and closes when it is idle. */
+  socket: SubmitSocket | null = null;
+  offers = 0;
+  lastOfferAt = Number.NEGATIVE_INFINITY;
+  ignoresOffersUntil = Number.NEGATIVE_INFINITY;
+
+  findOpenSocket(address: string): SubmitSocket | null {
+    const { socket } = this;
+    if (socket?.address !== address) return null;
+    return socket.webSocket.readyState === socket.webSocket.OPEN ? socket : null;
+  }
+}
+
+/** HTTP, and sockets (protocol/submit-socket.ts) while the client keeps submitting or reading. */
 export class SubmitTransport extends HttpTransport {
   readonly #headers: Record<string, string>;
   readonly #clock: Clock;
-  /** The newest socket. An older socket gets no further call, and closes when it is idle. */
-  #socket: SubmitSocket | null = null;
-  #offers = 0;
-  #lastOfferAt = Number.NEGATIVE_INFINITY;
-  #ignoresOffersUntil = Number.NEGATIVE_INFINITY;
+  readonly #lanes: Record<SocketRoute, Lane> = { submitTasks: new Lane(), getTask: new Lane() };
 
   constructor(token: string | undefined, clock: Clock = systemClock) {
     super({ clock, ...(token !== undefined && { token }) }, (signal) =>
@@ -67,9 +80,15 @@ export class SubmitTransport extends HttpTransport {
     body: string | null,
     options: RequestOptions,
   ): Promise<RequestResult<Name>> | null {
-    const socket = this.#findOpenSocket(address);
-    if (name !== 'submitTasks' || socket === null || socket.hasOpenCall) return null;
-    if (Buffer.byteLength(body ?? '') > MAX_SOCKET_BODY_BYTES) return null;
+    if (name !== 'submitTasks' && name !== 'getTask') return null;
+    const socket = this.#lanes[name as SocketRoute].findOpenSocket(address);
+    if (socket === null || socket.hasOpenCall) return null;
+
+    const fits =
+      name === 'getTask'
+        ? isPlainRead(input as RequestInput<'getTask'>)
+        : Buffer.byteLength(body ?? '') <= MAX_SOCKET_BODY_BYTES;
+    if (!fits) return null;
 
     const deadlineAt = this.#clock.nowMs() + options.timeoutMs;
     socket.idleTimer?.cancel();
@@ -88,32 +107,32 @@ export class SubmitTransport extends HttpTransport {
 
   protected override onSuccess(address: string, { headers, socket }: IncomingMessage): void {
     // A proxy keeps getting HTTP requests, because its logs and limits would miss other calls.
-    const isDirectOffer = headers[OFFER_HEADER] === String(socket.localPort);
-    const hasSocket = this.#findOpenSocket(address) !== null;
-    const nowMs = this.#clock.nowMs();
-    if (!isDirectOffer || hasSocket || nowMs < this.#ignoresOffersUntil) return;
+    for (const route of SOCKET_ROUTES) {
+      const isDirectOffer = headers[SOCKETS[route].offerHeader] === String(socket.localPort);
+      if (isDirectOffer) this.#onOffer(route, address);
+    }
+  }
 
-    this.#offers = nowMs - this.#lastOfferAt <= MAX_GAP_MS ? this.#offers + 1 : 1;
-    this.#lastOfferAt = nowMs;
-    if (this.#offers < MIN_OFFERS) return;
+  #onOffer(route: SocketRoute, address: string): void {
+    const lane = this.#lanes[route];
+    const nowMs = this.#clock.nowMs();
+    if (lane.findOpenSocket(address) !== null || nowMs < lane.ignoresOffersUntil) return;
+
+    lane.offers = nowMs - lane.lastOfferAt <= MAX_GAP_MS ? lane.offers + 1 : 1;
+    lane.lastOfferAt = nowMs;
+    if (lane.offers < MIN_OFFERS) return;
 
     // Whatever keeps the socket from opening, calls continue over HTTP. Only success ends the pause.
-    this.#offers = 0;
-    this.#ignoresOffersUntil = nowMs + PAUSE_AFTER_REFUSAL_MS;
-    this.#open(address).catch(() => {});
+    lane.offers = 0;
+    lane.ignoresOffersUntil = nowMs + PAUSE_AFTER_REFUSAL_MS;
+    this.#open(route, address).catch(() => {});
   }
 
-  #findOpenSocket(address: string): SubmitSocket | null {
-    const socket = this.#socket;
-    if (socket?.address !== address) return null;
-    return socket.webSocket.readyState === socket.webSocket.OPEN ? socket : null;
-  }
-
-  async #open(address: string): Promise<void> {
+  async #open(route: SocketRoute, address: string): Promise<void> {
     // The pool connects, adds TLS, and verifies the server, as it does for any request.
     const { agent, url } = this.getOrCreatePool(address, 'stream');
     const { WebSocket } = await import('ws');
-    const webSocket = new WebSocket(`ws://${url.host}${SUBMIT_SOCKET_PATH}`, {
+    const webSocket = new WebSocket(`ws://${url.host}${SOCKETS[route].path}`, {
       agent,
       headers: { ...this.#headers, host: url.host },
       perMessageDeflate: false,
@@ -124,11 +143,11 @@ export class SubmitTransport extends HttpTransport {
 
     webSocket.on('error', () => webSocket.terminate());
     webSocket.once('upgrade', ({ socket: tcp }) =>
-      webSocket.once('open', () => this.#onOpen(address, webSocket, tcp)),
+      webSocket.once('open', () => this.#onOpen(this.#lanes[route], address, webSocket, tcp)),
     );
   }
 
-  #onOpen(address: string, webSocket: WebSocket, tcp: Socket): void {
+  #onOpen(lane: Lane, address: string, webSocket: WebSocket, tcp: Socket): void {
     const post = (request: LocalRequest): void =>
       request.type === 'call' ? webSocket.send(JSON.stringify(request)) : webSocket.terminate();
     const calls = new LocalTransport(post, this.#clock);
@@ -140,8 +159,8 @@ export class SubmitTransport extends HttpTransport {
       hasOpenCall: false,
       closeCode: null,
     };
-    this.#socket = socket;
-    this.#ignoresOffersUntil = Number.NEGATIVE_INFINITY;
+    lane.socket = socket;
+    lane.ignoresOffersUntil = Number.NEGATIVE_INFINITY;
 
     webSocket.on('message', (message: Buffer) => {
       try {
@@ -162,3 +181,10 @@ export class SubmitTransport extends HttpTransport {
     socket.idleTimer.unref?.();
   }
 }
+
+/**
+ * A read with `wait` would occupy the socket for long. A malformed id may not fit into a message,
+ * and should always get the same error.
+ */
+const isPlainRead = ({ params: { id }, query }: RequestInput<'getTask'>): boolean =>
+  typeof id === 'string' && isId(id) && Object.values(query).every((value) => value === undefined);

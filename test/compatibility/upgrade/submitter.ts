@@ -1,6 +1,6 @@
 /**
  * A client of this build that submits one task after the other, and therefore uses a submit socket.
- * The client lives through every change of release.
+ * It reads each task back, alone and in a shared request. The client lives through every change of release.
  */
 import { QuorateClient } from '../../../src/client/index.ts';
 import { SubmitTransport } from '../../../src/client/transport/submit-socket.ts';
@@ -47,6 +47,9 @@ export class Submitter {
     const id = `frequent-${++this.#count}`;
     await this.#client.submit('echo', id, { id, headers: { trace: id } });
     this.#ledger.expected.set(id, { value: [id, {}, id], effects: ['run'] });
+
+    await this.#client.getTask(id);
+    await Promise.all([id, id, id].map((same) => this.#client.getTask(same)));
   }
 
   /** Keeps submitting while a manager restarts. The socket is open before the restart. */

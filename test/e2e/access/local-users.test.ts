@@ -3,7 +3,7 @@ import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import { PREAMBLE } from '../../../src/manager/peers/frames.ts';
 import { encodeJson } from '../../../src/manager/peers/handshake.ts';
-import { SUBMIT_SOCKET_PATH } from '../../../src/protocol/submit-socket.ts';
+import { SOCKETS } from '../../../src/protocol/submit-socket.ts';
 import { WORKER_CONNECT_PATH } from '../../../src/protocol/worker-messages.ts';
 import { isLinux } from '../../../system/platform.ts';
 import t from '../../support/exact-tap.ts';
@@ -53,7 +53,8 @@ const PRIVATE = [
   submit('from-nobody'),
   request('GET /v1/tasks'),
   upgrade(WORKER_CONNECT_PATH),
-  upgrade(SUBMIT_SOCKET_PATH),
+  upgrade(SOCKETS.submitTasks.path),
+  upgrade(SOCKETS.getTask.path),
 ];
 const OPEN = ['/healthz', '/readyz', '/metrics', '/v1/prometheus/targets', '/v1/discovery/traefik'];
 

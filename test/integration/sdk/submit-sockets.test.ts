@@ -1,4 +1,4 @@
-/** `QuorateClient` submits over a WebSocket to real managers with TLS and tokens. */
+/** `QuorateClient` submits and reads over WebSockets at real managers with TLS and tokens. */
 import { execFile } from 'node:child_process';
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import type { ClientRequest } from 'node:http';
@@ -51,6 +51,43 @@ t.test('a socket keeps the limits of its token, and the client survives its lead
 
   await admin.tokens.revoke(created.id);
   await t.rejects(client.submit('mail'), { code: 'tokenInvalid' });
+});
+
+t.test('a token that may only read gets a socket, which hides the tasks of others', async (t) => {
+  const { cluster, adminToken, closing, managers } = await startTlsCluster(t);
+  const addresses = managers.map(({ apiAddress }) => apiAddress);
+  const admin = closing(new QuorateClient({ managers: addresses, token: adminToken }));
+  const created = await admin.tokens.create({ name: 'shop', role: 'read', queues: ['mail'] });
+  const transport = closing(new SubmitTransport(created.token, { ...systemClock, nowMs: () => 0 }));
+  const client = closing(new QuorateClient({ managers: addresses, transport }));
+
+  const input = { text: 'ä"'.repeat(50_000) };
+  await admin.submit('mail', input, { id: 'own' });
+  await admin.submit('payroll', null, { id: 'foreign' });
+
+  let httpReads = 0;
+  const count = (message: unknown): void => {
+    if ((message as { request: ClientRequest }).request.path === '/v1/tasks/own') httpReads++;
+  };
+  subscribe(REQUEST_CHANNEL, count);
+  t.teardown(() => void unsubscribe(REQUEST_CHANNEL, count));
+  const untilSocket = () =>
+    waitUntil('a read over a socket', async () => {
+      const before = httpReads;
+      await client.getTask('own');
+      return httpReads === before;
+    });
+
+  await untilSocket();
+  await admin.cancel('own');
+  t.match(await client.getTask('own'), { state: 'cancelled', run: { input } });
+  await t.rejects(client.getTask('foreign'), { code: 'taskNotFound' });
+
+  await cluster.stop(await cluster.leads());
+  await untilSocket();
+
+  await admin.tokens.revoke(created.id);
+  await t.rejects(client.getTask('own'), { code: 'tokenInvalid' });
 });
 
 t.test('a socket keeps a process running only during a call', async (t) => {

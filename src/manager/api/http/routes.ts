@@ -41,7 +41,7 @@ export function registerRoutes(app: FastifyInstance, options: RoutesOptions): vo
         const { params, query, body } = request;
         coerceQuery(query as { [name: string]: unknown });
         const input = getInputParser(name)({ params, query, body });
-        if (name === 'submitTasks') submitSockets?.offer(reply);
+        if (name === 'submitTasks' || name === 'getTask') submitSockets?.offer(name, reply);
         if (name === 'getLog') context.maxLogBytes = largeLogPages.admit(reply);
 
         if (name === 'watchAssignments')

@@ -15,7 +15,8 @@ import { PAYLOADS_HEADER, routes, TIMEOUT_HEADER } from '../../../protocol/route
 import {
   GOING_AWAY,
   MAX_SOCKET_BODY_BYTES,
-  OFFER_HEADER,
+  SOCKETS,
+  type SocketRoute,
 } from '../../../protocol/submit-socket.ts';
 import type { Clock, Timer } from '../../../shared/clock.ts';
 import { reauthorizePeriodically } from '../access/reauthorize.ts';
@@ -23,13 +24,16 @@ import { LocalServer, type LocalServerOptions } from '../local.ts';
 import { MIN_HELD_BYTES } from './body-budget.ts';
 import type { Connections } from './connections.ts';
 
-/** A socket is a further connection of its client, so a crowd must not get one each. */
+/**
+ * A socket is a further connection of its client, so a crowd must not get one each. Each route has
+ * this share, so that readers cannot take the sockets of submitters.
+ */
 const SHARE_OF_CONNECTIONS = 0.02;
 /** A client closes its idle socket much sooner, unless that client is frozen or gone. */
 const MAX_IDLE_MS = 30_000;
 
 /**
- * The headers of the SDK's submits. Any other header, such as `traceparent`, shows that somebody
+ * The headers of the SDK's calls. Any other header, such as `traceparent`, shows that somebody
  * observes the client's HTTP requests, and would miss the calls on a socket.
  */
 const SDK_HEADERS: ReadonlySet<string> = new Set([
@@ -50,6 +54,7 @@ export class SubmitSockets {
   readonly #maxOpen: number;
   readonly #calls: LocalServer;
   readonly #open = new Set<SubmitConnection>();
+  readonly #openCounts: Record<SocketRoute, number> = { submitTasks: 0, getTask: 0 };
   readonly #webSockets = new WebSocketServer({
     noServer: true,
     perMessageDeflate: false,
@@ -67,38 +72,45 @@ export class SubmitSockets {
     this.#calls = new LocalServer(options);
   }
 
-  get #hasRoom(): boolean {
-    return !this.#isClosed && this.#open.size < this.#maxOpen;
+  #hasRoom(route: SocketRoute): boolean {
+    return !this.#isClosed && this.#openCounts[route] < this.#maxOpen;
   }
 
-  /** Adds the offer of a socket to the response to a submit that a socket could have carried. */
-  offer(reply: FastifyReply): void {
-    const { headers, socket } = reply.request.raw;
+  /** Adds the offer of a socket to the response to a call that a socket could have carried. */
+  offer(route: SocketRoute, reply: FastifyReply): void {
+    const { headers, socket, url = '' } = reply.request.raw;
     const isFromSdk =
       PAYLOADS_HEADER in headers && Object.keys(headers).every((name) => SDK_HEADERS.has(name));
-    const isSmall = Number(headers['content-length']) <= MAX_SOCKET_BODY_BYTES;
+    const fits =
+      route === 'getTask'
+        ? !url.includes('?')
+        : Number(headers['content-length']) <= MAX_SOCKET_BODY_BYTES;
     // A Unix socket has no port.
-    if (isFromSdk && isSmall && this.#hasRoom && socket.remotePort !== undefined)
-      reply.header(OFFER_HEADER, socket.remotePort);
+    if (isFromSdk && fits && this.#hasRoom(route) && socket.remotePort !== undefined)
+      reply.header(SOCKETS[route].offerHeader, socket.remotePort);
   }
 
-  /** Opens a socket for a caller that may submit. Otherwise rejects with a QuorateError. */
-  async accept(request: IncomingMessage, head: Buffer): Promise<void> {
+  /** Opens a socket for a caller that may use the route. Otherwise rejects with a QuorateError. */
+  async accept(route: SocketRoute, request: IncomingMessage, head: Buffer): Promise<void> {
     const { authorizer, clock } = this.#options;
     const { socket } = request;
-    await this.#authorize(request);
-    if (!this.#hasRoom)
+    await this.#authorize(route, request);
+    if (!this.#hasRoom(route))
       throw new QuorateError('overloaded', 'this manager opens no further socket: use HTTP');
 
     this.#connections.markUsed(socket);
     this.#webSockets.handleUpgrade(request, socket, head, (webSocket) => {
-      const connection = new SubmitConnection(webSocket, request, this.#calls, clock);
+      const connection = new SubmitConnection(route, webSocket, request, this.#calls, clock);
       this.#open.add(connection);
-      webSocket.on('close', () => this.#open.delete(connection));
+      this.#openCounts[route]++;
+      webSocket.on('close', () => {
+        this.#open.delete(connection);
+        this.#openCounts[route]--;
+      });
     });
     if (authorizer !== null)
       this.#reauthorization ??= reauthorizePeriodically(clock, this.#open, (connection) =>
-        this.#authorize(connection.upgrade).catch(() => connection.end()),
+        this.#authorize(connection.route, connection.upgrade).catch(() => connection.end()),
       );
   }
 
@@ -110,12 +122,13 @@ export class SubmitSockets {
     for (const connection of this.#open) connection.end();
   }
 
-  async #authorize({ headers, socket }: IncomingMessage): Promise<void> {
-    await this.#options.authorizer?.admit(routes.submitTasks, headers.authorization, socket);
+  async #authorize(route: SocketRoute, { headers, socket }: IncomingMessage): Promise<void> {
+    await this.#options.authorizer?.admit(routes[route], headers.authorization, socket);
   }
 }
 
 class SubmitConnection {
+  readonly route: SocketRoute;
   /** The request that has opened the socket. Its token is checked again for each call. */
   readonly upgrade: IncomingMessage;
   readonly #webSocket: WebSocket;
@@ -125,7 +138,14 @@ class SubmitConnection {
   #openCallId: number | null = null;
   #isEnding = false;
 
-  constructor(webSocket: WebSocket, upgrade: IncomingMessage, calls: LocalServer, clock: Clock) {
+  constructor(
+    route: SocketRoute,
+    webSocket: WebSocket,
+    upgrade: IncomingMessage,
+    calls: LocalServer,
+    clock: Clock,
+  ) {
+    this.route = route;
     this.upgrade = upgrade;
     this.#webSocket = webSocket;
     this.#post = calls.connect((response) => this.#respond(response), upgrade.socket);
@@ -150,7 +170,7 @@ class SubmitConnection {
   }
 
   #onMessage(message: Buffer): void {
-    const call = parseCall(message, this.upgrade);
+    const call = parseCall(message, this.route, this.upgrade);
     // The responses to a caller that does not read them would pile up in memory.
     const isAhead = this.#openCallId !== null || this.#webSocket.bufferedAmount > MIN_HELD_BYTES;
     if (call === null || isAhead || this.#isEnding) {
@@ -172,16 +192,22 @@ class SubmitConnection {
 }
 
 /** Returns null for a malformed message. If the client repeats it over HTTP, it gets the reason. */
-function parseCall(message: Buffer, { headers }: IncomingMessage): LocalCall | null {
+function parseCall(
+  message: Buffer,
+  socketRoute: SocketRoute,
+  { headers }: IncomingMessage,
+): LocalCall | null {
   try {
-    const { id, route, query, body, stamp, timeoutMs } = JSON.parse(String(message)) as LocalCall;
-    const isSubmit = route === 'submitTasks' && typeof body === 'string';
-    if (!isSubmit || !Number.isSafeInteger(id)) return null;
+    const { id, route, params, query, body, stamp, timeoutMs } = JSON.parse(
+      String(message),
+    ) as LocalCall;
+    const hasRightBody = route === 'getTask' ? body === null : typeof body === 'string';
+    if (route !== socketRoute || !hasRightBody || !Number.isSafeInteger(id)) return null;
     return {
       type: 'call',
       id,
       route,
-      params: {},
+      params: { ...params },
       query: { ...query },
       body,
       authorization: headers.authorization,

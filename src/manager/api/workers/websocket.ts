@@ -3,7 +3,7 @@ import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { type WebSocket, WebSocketServer } from 'ws';
 import { type Problem, problem, QuorateError } from '../../../protocol/errors.ts';
-import { SUBMIT_SOCKET_PATH } from '../../../protocol/submit-socket.ts';
+import { SOCKET_ROUTES, SOCKETS } from '../../../protocol/submit-socket.ts';
 import {
   type Socket as MessageSocket,
   WORKER_CONNECT_PATH,
@@ -58,7 +58,8 @@ export function acceptWorkerConnections(
       return;
     }
 
-    const isSubmitSocket = submitSockets != null && request.url === SUBMIT_SOCKET_PATH;
+    const route = SOCKET_ROUTES.find((name) => SOCKETS[name].path === request.url);
+    const isSubmitSocket = submitSockets != null && route !== undefined;
     const refusal = checkHost(request, hostCheck) ?? (isSubmitSocket ? null : checkPath(request));
     if (refusal !== null) {
       reject(request, socket, refusal);
@@ -67,7 +68,7 @@ export function acceptWorkerConnections(
 
     const upgrade = async (): Promise<void> => {
       await localUsers?.admit(request.socket);
-      if (isSubmitSocket) await submitSockets.accept(request, head);
+      if (isSubmitSocket) await submitSockets.accept(route, request, head);
       else open(request, socket, head, await admitWorker(request));
     };
     upgrade().catch((error: unknown) => reject(request, socket, toRefusal(error)));

@@ -1,4 +1,4 @@
-/** Submits over a WebSocket: the SDK's transport and the manager's real server, with fake handlers. */
+/** Calls over a WebSocket: the SDK's transport and the manager's real server, with fake handlers. */
 import { once } from 'node:events';
 import { createServer, type IncomingMessage, request } from 'node:http';
 import type { AddressInfo, Socket } from 'node:net';
@@ -15,8 +15,7 @@ import { PAYLOADS_HEADER } from '../../../../../src/protocol/routes.ts';
 import {
   GOING_AWAY,
   MAX_SOCKET_BODY_BYTES,
-  OFFER_HEADER,
-  SUBMIT_SOCKET_PATH,
+  SOCKETS,
 } from '../../../../../src/protocol/submit-socket.ts';
 import type { RequestOptions } from '../../../../../src/protocol/transport.ts';
 import { type Clock, systemClock } from '../../../../../src/shared/clock.ts';
@@ -84,7 +83,11 @@ async function open(t: Test, options: Partial<HttpOptions> = {}) {
     await state.during(context);
     return ACCEPTED.response;
   };
-  const served = await serve({ submitTasks }, { work, clock, authorizer, ...options });
+  const getTask = async ({ params }: { params: { id: string } }) => {
+    if (params.id === 'missing') throw new QuorateError('taskNotFound', 'no such task');
+    return { id: params.id, run: { type: 'handler', input: null, payload: '{"a":1}' } } as never;
+  };
+  const served = await serve({ submitTasks, getTask }, { work, clock, authorizer, ...options });
   const { server, base } = served;
   // The clock stands still, so a time of grace would never end.
   t.teardown(() => server.close(0));
@@ -116,8 +119,19 @@ async function open(t: Test, options: Partial<HttpOptions> = {}) {
     return requests.length > before;
   };
 
+  const read = (id = 'a', query = {}) =>
+    transport.call(base, 'getTask', { params: { id }, query, body: null }, { timeoutMs: 60_000 });
+  const readsOverHttp = async (id?: string, query?: object): Promise<boolean> => {
+    const before = requests.length;
+    await read(id, query);
+    return requests.length > before;
+  };
+
   return {
     ...served,
+    read,
+    readsOverHttp,
+    untilReadSocket: () => waitUntil('a read over a socket', async () => !(await readsOverHttp())),
     state,
     patiences,
     requests,
@@ -139,7 +153,7 @@ async function open(t: Test, options: Partial<HttpOptions> = {}) {
     },
     /** Opens a socket without the SDK. Rejects with the status of a refusal. */
     async connect(headers: Record<string, string> = { authorization: AUTHORIZATION }) {
-      const webSocket = new WebSocket(base + SUBMIT_SOCKET_PATH, { headers });
+      const webSocket = new WebSocket(base + SOCKETS.submitTasks.path, { headers });
       await once(webSocket, 'open');
       return webSocket;
     },
@@ -260,7 +274,7 @@ t.test('no socket is offered to a traced request, to other programs, or to proxi
     const all = { authorization: AUTHORIZATION, ...headers };
     const response = await sendRequest(base, 'POST', '/v1/tasks/batch', MESSAGE.body, all);
     t.equal(response.status, 200);
-    return OFFER_HEADER in response.headers;
+    return SOCKETS.submitTasks.offerHeader in response.headers;
   };
   const ofSdk = { [PAYLOADS_HEADER]: '1' };
   const { base } = await open(t);
@@ -481,3 +495,61 @@ for (const [side, idleMs] of [
     await waitUntil('the socket is closed', () => upgrades[0]?.destroyed === true, undefined, 5000);
     t.same(await submit(), ACCEPTED);
   });
+
+t.test('a plain read takes its own socket, and has the same outcome as over HTTP', async (t) => {
+  const { read, readsOverHttp, untilReadSocket, requests, calls } = await open(t);
+  const observe = async () => [
+    await read('missing'),
+    await read('flow:a'),
+    calls.at(-1)?.context.caller,
+  ];
+
+  const overHttp = await observe();
+  await untilReadSocket();
+  const requestCount = requests.length;
+  t.same([await observe(), requests.length], [overHttp, requestCount]);
+
+  t.ok(await readsOverHttp('a', { wait: 1000 }));
+  t.ok(await readsOverHttp('x'.repeat(10_000)));
+  t.notOk(await readsOverHttp('a', { wait: undefined }), 'the socket is still open');
+});
+
+t.test('reads and submits do not get in the way of each other', async (t) => {
+  const limits = { ...DEFAULT_LIMITS, maxConnections: 50 };
+  const { readsOverHttp, untilReadSocket, untilSocket, startWaiting, upgrades } = await open(t, {
+    limits,
+  });
+  await untilSocket();
+  // A manager of 0.14.0 offers only this socket, and would close it at a read.
+  t.ok(await readsOverHttp());
+
+  await untilReadSocket();
+  await startWaiting();
+  t.notOk(await readsOverHttp());
+  t.equal(upgrades.length, 2, 'the manager has room for one socket of each kind');
+});
+
+t.test('reads that a socket would not carry open none', async (t) => {
+  const { read, upgrades } = await open(t);
+  for (let count = 0; count < 3 * MIN_OFFERS; count++) await read('a', { wait: 0 });
+  t.same(upgrades, []);
+});
+
+t.test('a socket for reads takes no submit and no body, and reports a bad id', async (t) => {
+  const { base, calls } = await open(t);
+  const send = async (message: object): Promise<WebSocket> => {
+    const headers = { authorization: AUTHORIZATION };
+    const webSocket = new WebSocket(base + SOCKETS.getTask.path, { headers });
+    await once(webSocket, 'open');
+    webSocket.send(JSON.stringify(message));
+    return webSocket;
+  };
+
+  const read = { id: 1, route: 'getTask', params: { id: 'a' }, body: null };
+  t.equal(await untilClosed(await send(MESSAGE)), GOING_AWAY);
+  t.equal(await untilClosed(await send({ ...read, body: { length: 1e9 } })), GOING_AWAY);
+
+  const [response] = await once(await send({ ...read, params: { id: {} } }), 'message');
+  t.match(JSON.parse(String(response)), { problem: { code: 'invalidRequest' } });
+  t.same(calls, []);
+});

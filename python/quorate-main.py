@@ -13,7 +13,7 @@ import os
 import re
 import sys
 
-OLDEST_VERSION = (0, 13)
+OLDEST_VERSION = (0, 14)
 FOLDER = os.path.dirname(os.path.realpath(__file__))
 
 

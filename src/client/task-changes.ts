@@ -255,8 +255,8 @@ export class TaskChanges<Name extends string, Work extends AnyWork> extends Task
    * Changes the pending tasks that match the filter, as `updateTask` does. If the leader refuses a
    * task, it still updates the others. Tasks that are submitted later are not affected. The call
    * continues after a failover.
-   * @throws QuorateError invalidRequest if the filter is empty or has an undefined field;
-   * upgradeUnfinished. After any other error, repeat the call to update the remaining tasks.
+   * @throws QuorateError invalidRequest if the filter is empty or has an undefined field. After
+   * any other error, repeat the call to update the remaining tasks.
    */
   async updateTasks(
     filter: BulkFilter<Name>,
@@ -292,8 +292,7 @@ export class TaskChanges<Name extends string, Work extends AnyWork> extends Task
    * `ids` or `undo: 'outstanding'`. With `dryRun`, the call changes nothing, and reports how many
    * tasks match and which of them would be left out. A dry run does not predict other refusals.
    * @throws QuorateError invalidRequest if the filter is empty, has an undefined field, or matches
-   * more than 500,000 tasks; upgradeUnfinished. After any other error, repeat the call to delete the
-   * remaining tasks.
+   * more than 500,000 tasks. After any other error, repeat the call to delete the remaining tasks.
    */
   async deleteTasks(
     filter: BulkFilter<Name>,

@@ -78,7 +78,7 @@ async function readPackage(path: string) {
   if (!isQuorate) throw invalidConfig(`package: ${path} is not a release of Quorate`);
   if (isOlderRelease(version, OLDEST_PEER_VERSION.release))
     throw invalidConfig(
-      `package: this command installs only release ${OLDEST_PEER_VERSION.release} and newer, but ${path} is ${version}`,
+      `package: this command installs only release ${OLDEST_PEER_VERSION.release} and newer, but ${path} is ${version}. Use the command of that package`,
     );
 
   return { files, version, dependencies };

@@ -27,9 +27,7 @@ const findWorkerRelease = (features: readonly string[] = []): string | undefined
 /** Whether this is one of our own workers, but of a release that this build does not support. */
 export function isWorkerTooOld(features: readonly string[] = []): boolean {
   const release = findWorkerRelease(features);
-  // Only an unsupported worker declares `stopScope`, and such a worker may lack the mark.
-  if (release === undefined) return features.includes('stopScope');
-  return isOlderRelease(release, OLDEST_PEER_VERSION.release);
+  return release !== undefined && isOlderRelease(release, OLDEST_PEER_VERSION.release);
 }
 
 /**
@@ -51,15 +49,6 @@ export function needsNewerWorker(task: Pick<Task, 'status'>, { capabilities }: N
   if (needed === undefined) return false;
   const release = findWorkerRelease(capabilities?.features);
   return release !== undefined && isOlderRelease(release, needed);
-}
-
-/** Whether the results of a worker with these features have a true `stdoutMasked`. */
-export function reportsMaskedStdout(clusterVersion: number, features?: readonly string[]): boolean {
-  const since = VERSIONS.results.stdoutMasked as number;
-  const release = findWorkerRelease(features);
-  const isWorkerOlder =
-    release !== undefined && isOlderRelease(release, findRelease(since, VERSIONS) as string);
-  return clusterVersion >= since && !isWorkerOlder;
 }
 
 /** The part of a task's `run` that matters for placement. Every stored run fits this type. */

@@ -13,10 +13,8 @@ import type { RunFollower } from '../worker/executors/handler/middleware.ts';
 import type { HandlerRun } from '../worker/executors/handler/run.ts';
 import type { HandlerContext } from '../worker/index.ts';
 
-/** A test may call a handler with a context of its own, and an older `quorate` keeps no runs. */
-export const findRun = (
-  handlerContext: HandlerContext,
-): (Pick<HandlerRun, 'epoch'> & Partial<HandlerRun>) | undefined =>
+/** Returns undefined if a test has called the handler with a context of its own. */
+export const findRun = (handlerContext: HandlerContext): HandlerRun | undefined =>
   Reflect.get(handlerContext, ATTEMPT);
 
 /** Calls `body` at once inside a new span, and ends the span when `body` has settled. */
@@ -30,7 +28,7 @@ interface TracedAttempt {
 }
 
 export class TracedRun implements RunFollower {
-  readonly #run: ReturnType<typeof findRun>;
+  readonly #run: HandlerRun | undefined;
   readonly #traceAttempt: TraceAttempt;
   #attempt!: TracedAttempt;
   /** Settles like the current attempt, once its span has ended. */
@@ -75,7 +73,7 @@ export class TracedRun implements RunFollower {
   }
 
   #read(): TracedAttempt {
-    this.#run?.readAttempt?.();
+    this.#run?.readAttempt();
     return this.#attempt;
   }
 

@@ -4,7 +4,7 @@
  *
  * A reader that is behind sends LOG_BYTES_HEADER. The manager passes the number on to the worker as
  * `maxBytes`, and both respond with a *frame*: one line with the usual JSON, followed by the output.
- * Each of the two may ignore the wish and respond with a usual page, as older releases always do.
+ * Each of the two may ignore the wish and respond with a usual page.
  */
 
 /** The largest usual page. */

@@ -35,12 +35,12 @@ def change_all(
     request = {"filter": _convert_filter(filter), **fields}
     # The first call only selects the tasks. If it changed them and its response was lost, the repeated
     # call would select a different set of tasks.
-    progress = _call(managers, route, {**request, "dryRun": True})
+    progress = managers.call(route, body={**request, "dryRun": True})
     while progress["isSearching"]:
-        progress = _call(managers, route, {**request, "dryRun": True, "cursor": progress["cursor"]})
+        progress = managers.call(route, body={**request, "dryRun": True, "cursor": progress["cursor"]})
 
     while not dry_run and progress["cursor"] is not None:
-        progress = _call(managers, route, {**request, "cursor": progress["cursor"]})
+        progress = managers.call(route, body={**request, "cursor": progress["cursor"]})
 
     rejected = {each["id"]: QuorateError(each["detail"], code=each["code"]) for each in progress["rejected"]}
     return BulkResult(progress["total"], progress["changed"], progress["rejectedCount"], rejected)
@@ -56,18 +56,3 @@ def _convert_filter(filter: TaskFilter) -> dict[str, Any]:
 
     converted: dict[str, Any] = convert(filter, TaskFilter)
     return converted
-
-
-def _call(managers: Managers, route: str, body: dict[str, Any]) -> dict[str, Any]:
-    try:
-        progress: dict[str, Any] = managers.call(route, body=body)
-        return progress
-    except QuorateError as error:
-        # A manager of 0.13.0 takes the path of the route for the path of a task.
-        if error.code != "methodNotAllowed":
-            raise
-        raise QuorateError(
-            "a manager still runs an older release, which does not have this call: "
-            "try again when all managers have been upgraded",
-            code="upgradeUnfinished",
-        ) from None

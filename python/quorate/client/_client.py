@@ -309,7 +309,7 @@ class QuorateClient:
 
         `run_at` also ends a delay or backoff. Tasks that are submitted later are not affected. Raises
         TypeError if the filter is empty, or has an unknown field or a None, and QuorateError:
-        invalidRequest, upgradeUnfinished.
+        invalidRequest.
         """
         update = convert({"priority": priority, "run_at": run_at}, TaskUpdate)
         return change_all(self._session.managers, "updateTasks", filter, update)

@@ -16,7 +16,6 @@ import { forEachIdInBatches, type Outcomes } from '../lib/tasks/batches.ts';
 import {
   actInTurn,
   createBulkCommand,
-  nullIfOldLeader,
   type SelectionFlags,
   type TaskAction,
 } from '../lib/tasks/selection.ts';
@@ -100,10 +99,7 @@ async function retryTogether(client: Client, taskIds: string[], flags: Flags): P
   if (needsSingleCalls || taskIds.length === 1) return actInTurn(client, taskIds, RETRY, flags);
 
   const retryBatch = async (batch: string[]): Promise<Outcomes<Retried>> => {
-    const results = await client.retryNamed(batch, toOptions(flags)).catch(nullIfOldLeader);
-    // A leader of the previous release gets a single call for each task, when its turn comes.
-    if (results === null) return (id) => client.retry(id, toOptions(flags));
-
+    const results = await client.retryNamed(batch, toOptions(flags));
     return async (id, index) => {
       const result = must(results[index], 'each id has a result');
       if (result instanceof QuorateError) throw result;

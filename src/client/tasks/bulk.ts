@@ -1,6 +1,6 @@
-import { fromProblem, QuorateError } from '../../protocol/errors.ts';
+import { fromProblem, type QuorateError } from '../../protocol/errors.ts';
 import type { BodyOf } from '../../protocol/http.ts';
-import { type BulkRoute, MISSING_BULK_ROUTE } from '../../protocol/routes/tasks.ts';
+import type { BulkRoute } from '../../protocol/routes/tasks.ts';
 import type { Caller } from '../caller.ts';
 import { toErrorCode } from '../errors.ts';
 import type { ByHandler } from '../handler-types.ts';
@@ -39,7 +39,7 @@ export async function changeAll(
   // was lost, the repeated call would select a different set of tasks.
   let body: typeof request = { ...request, dryRun: true };
   for (;;) {
-    const response = await caller.request(route, { body }).catch(explainMissingRoute);
+    const response = await caller.request(route, { body });
     const { total, changed, rejectedCount, cursor, isSearching, leftOut } = response;
     const rejected = response.rejected.map(({ id, ...problem }) => ({
       id,
@@ -53,9 +53,4 @@ export async function changeAll(
     // Only after the search does the cursor have the total, which a repeated call must report.
     body = { ...request, cursor, ...(response.isSearching && { dryRun: true }) };
   }
-}
-
-export function explainMissingRoute(error: unknown): never {
-  const isMissing = error instanceof QuorateError && error.code === 'methodNotAllowed';
-  throw isMissing ? new QuorateError('upgradeUnfinished', MISSING_BULK_ROUTE) : error;
 }

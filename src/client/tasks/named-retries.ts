@@ -1,10 +1,9 @@
 import type { AbortedStepsChoice } from '../../model/steps/history.ts';
-import { fromProblem, QuorateError } from '../../protocol/errors.ts';
+import { fromProblem, type QuorateError } from '../../protocol/errors.ts';
 import type { BodyOf } from '../../protocol/http.ts';
 import type { TaskView } from '../../protocol/schemas/tasks.ts';
-import { type Caller, isRejectedRepeat } from '../caller.ts';
+import type { Caller } from '../caller.ts';
 import { toErrorCode } from '../errors.ts';
-import { explainMissingRoute } from './bulk.ts';
 
 export interface RetryChoices {
   readonly fresh?: boolean;
@@ -31,18 +30,8 @@ export async function retryNamed(
   choices: RetryChoices,
 ): Promise<NamedRetryResult[]> {
   const body = { ids: [...ids], ...toRetryChoices(choices) };
-  const answer = await caller.execute('retryNamedTasks', { body });
-  if (answer.kind === 'rejected') {
-    // The caller must not fall back to single calls, which would not be recognized as repeats.
-    if (isRejectedRepeat(answer, 'methodNotAllowed'))
-      throw new QuorateError(
-        'outcomeUnknown',
-        'the tasks may have been retried before a manager of an older release took over: check their states',
-      );
-    explainMissingRoute(fromProblem(answer.problem));
-  }
-
-  return answer.response.results.map((result) =>
+  const { results } = await caller.request('retryNamedTasks', { body });
+  return results.map((result) =>
     'code' in result ? fromProblem({ ...result, code: toErrorCode(result) }) : result,
   );
 }

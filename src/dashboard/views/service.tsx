@@ -123,12 +123,11 @@ function Scale({ service: { id, counts, definition }, action }: Props) {
 
 /** The tag of a version that a user should not take for a safe one, or null. */
 function findWarningTag(
-  { version: current, rollout }: ServiceView,
+  { version: current }: ServiceView,
   { number, hasServed, hasFailed }: ServiceView['versions'][number],
 ): string | null {
-  // A leader of an older release sends neither `hasFailed` nor `hasServed`.
-  if (hasFailed ?? number === rollout.failure?.version) return 'failed';
-  return number !== current && hasServed === false ? 'abandoned' : null;
+  if (hasFailed) return 'failed';
+  return number !== current && !hasServed ? 'abandoned' : null;
 }
 
 function Versions({ service, action, canChange }: Props & { readonly canChange: boolean }) {
@@ -142,33 +141,31 @@ function Versions({ service, action, canChange }: Props & { readonly canChange: 
   return (
     <Section title="Versions">
       <ol class="service-versions">
-        {newestFirst.map(
-          ({ number, createdAt, changes, healthy = 0, warning, ...release }, index) => (
-            <li key={number}>
-              <div>
-                <b>Version {number}</b> {number === current && <span class="tag">current</span>}
-                {healthy > 0 && <span class="tag">serving</span>}
-                {warning !== null && <span class="tag error">{warning}</span>}{' '}
-                <small>
-                  <Ago at={createdAt} />
-                </small>
-                <code>{formatRelease(release)}</code>
-              </div>
-              {canChange && number !== current && (
-                <ConfirmButton
-                  text={
-                    number < current && warning === null
-                      ? `Roll back to ${number}`
-                      : `Roll out ${number} again`
-                  }
-                  disabled={action.busy}
-                  act={() => action.run(() => rollOut(number))}
-                />
-              )}
-              <Changes changes={changes} previous={newestFirst[index + 1]?.number} />
-            </li>
-          ),
-        )}
+        {newestFirst.map(({ number, createdAt, changes, healthy, warning, ...release }, index) => (
+          <li key={number}>
+            <div>
+              <b>Version {number}</b> {number === current && <span class="tag">current</span>}
+              {healthy > 0 && <span class="tag">serving</span>}
+              {warning !== null && <span class="tag error">{warning}</span>}{' '}
+              <small>
+                <Ago at={createdAt} />
+              </small>
+              <code>{formatRelease(release)}</code>
+            </div>
+            {canChange && number !== current && (
+              <ConfirmButton
+                text={
+                  number < current && warning === null
+                    ? `Roll back to ${number}`
+                    : `Roll out ${number} again`
+                }
+                disabled={action.busy}
+                act={() => action.run(() => rollOut(number))}
+              />
+            )}
+            <Changes changes={changes} previous={newestFirst[index + 1]?.number} />
+          </li>
+        ))}
       </ol>
     </Section>
   );

@@ -2,12 +2,6 @@ import { LEADER_READ, OPERATE, READ, type Route, SUBMIT } from './route.ts';
 
 /** The routes that change many tasks by a filter. */
 export type BulkRoute = 'cancelTasks' | 'retryTasks' | 'updateTasks' | 'deleteTasks';
-/**
- * A manager of 0.13.0 takes `/v1/tasks/delete` for the path of a task, and responds with
- * `methodNotAllowed`. Clients report that as `upgradeUnfinished`, with this message.
- */
-export const MISSING_BULK_ROUTE =
-  'a manager still runs an older release, which does not have this call: try again when all managers have been upgraded, or change the tasks one by one';
 /** The most ids in the filter of a BulkRoute. */
 export const MAX_BULK_IDS = 10_000;
 /** The most ids in one call of `retryNamedTasks`. */

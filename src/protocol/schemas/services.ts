@@ -583,21 +583,15 @@ export const ServiceViewSchema = Type.Object({
       createdAt: Type.Number(),
       /** What the version runs, as a text for people. */
       runs: Type.String(),
-      healthy: Type.Optional(
-        Type.Integer({ description: 'How many healthy instances run this version' }),
-      ),
-      hasServed: Type.Optional(
-        Type.Boolean({
-          description:
-            'Whether the version has served, and no rollback has left it behind. Only such a version is a safe target of a rollback',
-        }),
-      ),
-      hasFailed: Type.Optional(
-        Type.Boolean({
-          description:
-            "Whether the version's rollout has failed, or the version has crashed and was left behind",
-        }),
-      ),
+      healthy: Type.Integer({ description: 'How many healthy instances run this version' }),
+      hasServed: Type.Boolean({
+        description:
+          'Whether the version has served, and no rollback has left it behind. Only such a version is a safe target of a rollback',
+      }),
+      hasFailed: Type.Boolean({
+        description:
+          "Whether the version's rollout has failed, or the version has crashed and was left behind",
+      }),
       changes: Differences('How this version differs from the previous version in this list'),
       imageDigest: Type.Optional(
         Nullable(

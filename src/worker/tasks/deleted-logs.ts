@@ -42,7 +42,7 @@ export async function removeDeletedLogs(
   while (!signal.aborted) {
     const { min, perLog, max } = INTERVAL_MS;
     await pause(clock, Math.min(Math.max(store.size * perLog, min), max), signal);
-    // After a refusal, as by a manager of the previous release, the next check asks again.
+    // After a failure, as during a failover, the next check asks again.
     if (store.size > 0 && !signal.aborted) await check().catch(() => {});
   }
 }

@@ -79,7 +79,7 @@ async function checkAgent(t: Test, overlaps: boolean): Promise<void> {
   const changeRelease = async (release: Release, upgradeAfter: string): Promise<void> => {
     await work.startEndless(toOtherRelease(release));
     await sagas.begin(toOtherRelease(release));
-    await values.begin(toOtherRelease(release), 'loose');
+    await values.begin(toOtherRelease(release), 'old');
     machine.install(release);
     await restart(upgradeAfter);
     await sagas.resume(t);
@@ -97,7 +97,7 @@ async function checkAgent(t: Test, overlaps: boolean): Promise<void> {
     return clusterVersion.number === getNewestVersion(VERSIONS);
   });
 
-  await values.begin('new', 'exact');
+  await values.begin('new', 'new');
   await values.advanceKeptRuns(t);
 
   // The agent must also come back from the records of the new cluster version.

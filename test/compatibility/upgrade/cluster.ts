@@ -162,7 +162,7 @@ async function checkUpgrade(t: Test): Promise<void> {
   for (const release of ['new', 'old', 'new'] as const) {
     const previous = release === 'new' ? 'old' : 'new';
     for (const { name } of nodes) await work.startEndless(previous, name);
-    await values.begin(previous, 'loose');
+    await values.begin(previous, 'old');
     await changeManagers(t, upgrade, release);
     await values.advance(t, previous);
     await checkFeatures({ managers: release, worker: previous, isFinished: false });
@@ -180,9 +180,9 @@ async function checkUpgrade(t: Test): Promise<void> {
     await verify(t, upgrade, `all is ${release}, and the application was updated`);
   }
 
-  await values.begin('new', 'loose');
+  await values.begin('new', 'old');
   await finish(t, upgrade);
-  await values.begin('new', 'exact');
+  await values.begin('new', 'new');
   await values.advance(t, 'new');
   await applyFiles();
 

@@ -47,19 +47,13 @@ async function checkDashboard(t: Test): Promise<void> {
   for (const [path, text] of Object.entries(textsByPath)) {
     await page.goto(address + path);
     await main.getByText(text).first().waitFor();
-    t.notMatch(await main.innerText(), /undefined|NaN|Limited by/, path);
+    t.notMatch(await main.innerText(), /undefined|NaN/, path);
   }
 
-  const cancelMatches = async (query: string): Promise<void> => {
-    await page.goto(`${address}/tasks?${query}`);
-    await page.getByRole('checkbox', { name: 'Select letter' }).check();
-    for (const name of ['Select all that match', 'Cancel…'])
-      await page.getByRole('button', { name }).click();
-  };
-  await cancelMatches('text=Ada');
-  await dialog.getByText(/nothing was changed.*older release.*select the tasks/).waitFor();
-
-  await cancelMatches('text=Ada&matchCase=yes');
+  await page.goto(`${address}/tasks?text=Ada`);
+  await page.getByRole('checkbox', { name: 'Select letter' }).check();
+  for (const name of ['Select all that match', 'Cancel…'])
+    await page.getByRole('button', { name }).click();
   await dialog.getByRole('button', { name: 'Cancel 1 task' }).click();
   t.match(await client.waitFor('letter'), { state: 'cancelled' });
   t.same(wrong, []);

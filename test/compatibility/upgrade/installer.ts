@@ -110,7 +110,7 @@ await runInBed(async (bed) => {
 
     for (const [command, release] of CHANGES) {
       await Promise.all(nodes.map((node) => sagas.begin(toOtherRelease(release), node)));
-      await values.begin(toOtherRelease(release), 'loose');
+      await values.begin(toOtherRelease(release), 'old');
       t.match(await apply(command, release), { code: 0, stderr: '' });
       for (const version of await runEverywhere('quorate --version'))
         t.match(version, containing(readReleaseNumber(release)));
@@ -121,9 +121,9 @@ await runInBed(async (bed) => {
       t.match(await run(release, 'verify'), { code: 0 });
     }
 
-    await values.begin('new', 'loose');
+    await values.begin('new', 'old');
     t.match(await run('new', 'upgrade', 'finish'), { code: 0 });
-    await values.begin('new', 'exact');
+    await values.begin('new', 'new');
     await values.advance(t, 'new');
     await values.finish(t);
 

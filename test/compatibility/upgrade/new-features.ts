@@ -1,6 +1,6 @@
 /**
- * Uses what this release stores differently. Until the upgrade is finished, each use must be refused
- * or must follow the old rule, so that managers of the previous release reach the same state.
+ * Uses the features whose records have changed lately. A leader of this build writes them, and
+ * managers of the previous release must reach the same state.
  */
 import type { QuorateClient } from '../../../src/client/index.ts';
 import type { Test } from '../../support/exact-tap.ts';
@@ -15,40 +15,30 @@ interface Scene {
   readonly node: string;
   /** Differs from use to use. */
   readonly name: string;
-  readonly isFinished: boolean;
 }
 
 const sh = (script: string) => ({ type: 'exec' as const, argv: ['sh', '-c', script] });
 
-async function expectGated({ t, isFinished }: Scene, what: string, call: Promise<unknown>) {
-  if (isFinished) await t.resolves(call, what);
-  else await t.rejects(call, { code: 'upgradeUnfinished' }, what);
-}
-
-async function useQueues(scene: Scene): Promise<void> {
-  const { t, client, name, isFinished } = scene;
+async function useQueues({ t, client, name }: Scene): Promise<void> {
   await client.apply({ queues: { [name]: { weight: 2 } } });
   await client.queues.update(name, { concurrency: 1 });
   await client.apply({ queues: { [name]: { weight: 3 } } });
   const { settings } = await client.queues.get(name);
-  t.match(settings, { weight: 3, concurrency: isFinished ? 1 : null }, 'a file after an update');
+  t.match(settings, { weight: 3, concurrency: 1 }, 'a file after an update');
 
-  const sharing = client.queues.upsert(`${name}-sharer`, { limitedBy: name });
-  await expectGated(scene, 'a shared limit', sharing);
+  await client.queues.upsert(`${name}-sharer`, { limitedBy: name });
 }
 
-async function useTokens(scene: Scene): Promise<void> {
-  const { client, name } = scene;
-  const granting = client.tokens.create({ name, role: 'read', controlsQueues: true });
-  await expectGated(scene, 'a token that controls queues', granting);
+async function useTokens({ client, name }: Scene): Promise<void> {
+  await client.tokens.create({ name, role: 'read', controlsQueues: true });
 
   const { id } = await client.tokens.create({ name: `${name}-revoked`, role: 'read' });
   await client.tokens.revoke(id);
 }
 
-async function useLongName(scene: Scene): Promise<void> {
-  const { id } = await scene.client.submit('echo', null, { delay: '1d' });
-  await expectGated(scene, 'a long name', scene.client.signal(id, 'n'.repeat(200), null));
+async function useLongName({ client }: Scene): Promise<void> {
+  const { id } = await client.submit('echo', null, { delay: '1d' });
+  await client.signal(id, 'n'.repeat(200), null);
 }
 
 async function deleteParent({ t, client, name }: Scene): Promise<void> {
@@ -80,26 +70,25 @@ async function retryAfterRollback({ t, client, name }: Scene): Promise<void> {
   await client.waitFor(name);
 }
 
-async function keepChunks({ t, client, node, isFinished }: Scene): Promise<void> {
+async function keepChunks({ t, client, node }: Scene): Promise<void> {
   const { id } = await client.submit('translates', null, { ...pinTo(node), backoff: { delay: 1 } });
   await client.waitFor(id);
 
   const chunks = [];
   for await (const event of client.stream(id)) if (event.type === 'chunk') chunks.push(event.value);
-  t.same(chunks, isFinished ? ['page 1', 'page 2'] : ['page 2'], 'the chunks before a checkpoint');
+  t.same(chunks, ['page 1', 'page 2'], 'the chunks before a checkpoint');
 }
 
-async function maskSecret({ t, client, node, name, isFinished }: Scene): Promise<void> {
+async function maskSecret({ t, client, node, name }: Scene): Promise<void> {
   await client.secrets.set(name, { KEY: 'a long secret' });
   const task = { run: sh('echo $KEY'), secrets: ['KEY'], ...pinTo(node) };
   await client.apply({ name, secrets: ['KEY'], schedules: { print: { every: '1d', task } } });
 
   const { id } = await client.schedules.run(`${name}.print`);
-  t.match((await client.waitFor(id)).result, { output: '***\n', stdoutMasked: isFinished });
+  t.match((await client.waitFor(id)).result, { output: '***\n', stdoutMasked: true });
 }
 
-async function failRollout(scene: Scene): Promise<void> {
-  const { client, name } = scene;
+async function failRollout({ client, name }: Scene): Promise<void> {
   const update = { minHealthyTime: '1s', maxFailures: 0 };
   const untilRollout = (state: string) =>
     poll(`the rollout to be ${state}`, async () => {
@@ -114,7 +103,7 @@ async function failRollout(scene: Scene): Promise<void> {
   await client.services.scale(name, 0);
 
   const cache = { image: 'redis', replicas: 0, disposable: ['/data'] };
-  await expectGated(scene, 'a disposable path', client.services.upsert(`${name}-cache`, cache));
+  await client.services.upsert(`${name}-cache`, cache);
 }
 
 async function overlapSchedule({ client, name }: Scene): Promise<void> {

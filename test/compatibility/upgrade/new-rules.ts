@@ -30,27 +30,26 @@ async function checkRules(t: Test): Promise<void> {
   };
 
   /** The tasks visit the old worker, and return to the new worker. More tasks begin on each. */
-  const visitBoth = async (ruleOfNew: 'loose' | 'exact'): Promise<void> => {
+  const visitBoth = async (rulesOfNew: Release): Promise<void> => {
     for (const release of ['old', 'new'] as const) {
       await moveTo(release);
       await values.advance(t, release);
-      await values.begin(release, release === 'new' ? ruleOfNew : 'loose');
+      await values.begin(release, release === 'new' ? rulesOfNew : 'old');
     }
   };
 
   // An old follower would refuse a new option itself, so this client calls a new manager.
   const newClient = new QuorateClient({ managers: [cluster.addressOf(2)], ...cluster.credentials });
   t.teardown(() => newClient.close());
-  const useFeatures = (name: string, isFinished: boolean) =>
-    useNewFeatures({ t, client: newClient, node: 'new', name, isFinished });
+  const useFeatures = (name: string) => useNewFeatures({ t, client: newClient, node: 'new', name });
 
-  await visitBoth('loose');
+  await visitBoth('old');
 
   for (const id of [2, 3]) await changeManager(id, 'new');
   await lead(2);
   await values.advanceKeptRuns(t);
-  await visitBoth('loose');
-  await useFeatures('early', false);
+  await visitBoth('old');
+  await useFeatures('early');
   await verify('an old follower has applied the commands of a new leader');
 
   await lead(1);
@@ -58,20 +57,20 @@ async function checkRules(t: Test): Promise<void> {
   await changeManager(2, 'old');
   await verify('the old release has read the records of the new release');
   await changeManager(3, 'old');
-  await visitBoth('loose');
+  await visitBoth('old');
   await verify('all managers have gone back');
 
   for (const id of MANAGERS) await changeManager(id, 'new');
   await values.advanceKeptRuns(t);
   await run('upgrade', 'finish');
   await values.advance(t, 'new');
-  await visitBoth('exact');
+  await visitBoth('new');
   await values.advanceKeptRuns(t);
-  await useFeatures('late', true);
+  await useFeatures('late');
   await verify('the upgrade is finished');
 
   for (const id of MANAGERS) await changeManager(id, 'new');
-  await visitBoth('exact');
+  await visitBoth('new');
   await values.finish(t);
   await verify('the managers have read the records of the new cluster version');
 }

@@ -10,29 +10,21 @@ import { type Release, readReleaseNumber } from './machine.ts';
 import type { ValueEffect } from './value-handlers.ts';
 import { poll } from './workload.ts';
 
-/** A task has exact values only if it has begun on a new worker after the upgrade was finished. */
-const FORMS = {
-  loose: [
-    "{ at: '1970-01-01T00:00:00.000Z', file: { type: 'Buffer', data: [ 0, 255 ] }, samples: [ -1, 2 ] }",
-    'Uint8Array(2) [ 0, 255 ]',
-    'null',
-  ],
-  exact: [
-    '{ at: 1970-01-01T00:00:00.000Z, file: <Buffer 00 ff>, samples: Int16Array(2) [ -1, 2 ] }',
-    '<Buffer 00 ff>',
-    'undefined',
-  ],
-};
-type Rule = keyof typeof FORMS;
+const FORMS = [
+  '{ at: 1970-01-01T00:00:00.000Z, file: <Buffer 00 ff>, samples: Int16Array(2) [ -1, 2 ] }',
+  '<Buffer 00 ff>',
+  'undefined',
+];
 
-/** With this many steps, a new worker keeps the handler's run while the task waits. */
+/** With this many steps, a worker keeps the handler's run while the task waits. */
 const LONG_HISTORY = 40;
 /** The garbage collector may take a kept run at any time, so one replay proves nothing. */
 const MAX_ROUNDS_UNTIL_KEPT = 10;
 
 interface Diary {
   readonly id: string;
-  readonly rule: Rule;
+  /** A task has the new rules only if it has begun on a new worker after the upgrade was finished. */
+  readonly rules: Release;
   readonly isLong: boolean;
   /** The release on which each round must have run. */
   readonly rounds: Release[];
@@ -81,10 +73,10 @@ export class ValueWorkload {
   }
 
   /** Starts a short and a long task. The workers that can take them must run `release`. */
-  async begin(release: Release, rule: Rule): Promise<void> {
+  async begin(release: Release, rules: Release): Promise<void> {
     const beginOne = async (isLong: boolean): Promise<void> => {
       const { id } = await this.client.submit('diary', isLong ? LONG_HISTORY : 0);
-      const diary = { id, rule, isLong, rounds: [release] };
+      const diary = { id, rules, isLong, rounds: [release] };
       this.#diaries.push(diary);
       await this.#untilSuspended(diary);
     };
@@ -94,7 +86,7 @@ export class ValueWorkload {
   /** Plays one more round of each task. The workers that can take them must run `release`. */
   async advance(t: Test, release: Release): Promise<void> {
     const advanceOne = async (diary: Diary): Promise<void> => {
-      if (diary.rule === 'loose' || release === 'new') return this.#playRound(diary, release);
+      if (diary.rules === 'old' || release === 'new') return this.#playRound(diary, release);
 
       await this.#signal(diary);
       await poll(`${diary.id} to avoid the old worker`, async () =>
@@ -141,7 +133,7 @@ export class ValueWorkload {
     this.#judge(t, 'the end');
   }
 
-  /** Each step must have run once, on the expected release, and must have seen only its task's forms. */
+  /** Each step must have run once, on the expected release, and must have seen only the right forms. */
   #judge(t: Test, what: string): void {
     const found = this.#diaries.map((diary) => {
       const effects = this.#listEffects(diary);
@@ -152,13 +144,13 @@ export class ValueWorkload {
       };
     });
 
-    const expected = this.#diaries.map(({ id, rule, rounds }) => ({
+    const expected = this.#diaries.map(({ id, rounds }) => ({
       id,
       steps: rounds.flatMap((release, index) =>
         ['write', 'read'].map((name) => `${name} ${index + 1} on ${readReleaseNumber(release)}`),
       ),
       // The value of the step `read` is first seen in the second round.
-      forms: FORMS[rule].slice(0, rounds.length > 1 ? 3 : 2),
+      forms: FORMS.slice(0, rounds.length > 1 ? 3 : 2),
     }));
     t.same(found, expected, `${found.length} tasks have kept the forms of their values: ${what}`);
   }

@@ -2,9 +2,17 @@
 import { spawnSync } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { VERSION_10 } from '../../support/cluster/replicas.ts';
 import { CLI } from '../../support/command.ts';
-import { environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import {
+  cli,
+  environmentFor,
+  startCli,
+  TestCluster,
+  temporary,
+} from '../../support/e2e/cluster.ts';
 import t from '../../support/exact-tap.ts';
+import { InProcessCluster } from '../../support/manager/in-process-cluster.ts';
 import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(600_000);
@@ -134,27 +142,20 @@ t.test('the exit code says whether stdout is whole', async (t) => {
   });
 });
 
-t.test('during an upgrade, a result does not say that a secret was masked', async (t) => {
+t.test('under cluster version 10, a result does not say that a secret was masked', async (t) => {
   const folder = temporary(t);
   writeFileSync(join(folder, 'USER_NAME'), 'postgres', { mode: 0o600 });
-  const cluster = await TestCluster.start(t, {
-    managers: 1,
-    managerArgs: ['--disable-controller', 'version'],
-    workers: ['w1'],
-    workerArgs: ['--secrets', folder],
-  });
-  const { stdout } = await cluster.cli(
-    'run',
-    '--json',
-    '--secret',
-    'USER_NAME',
-    '--',
-    'echo',
-    'postgres',
-  );
+  const cluster = await InProcessCluster.create(t, 1, { disableController: ['version'] });
+  await cluster.init();
+  const managers = [(await cluster.start(1)).apiAddress];
+  await cluster.lowerVersion(VERSION_10);
+  startCli(t, ['worker', '--allow', 'exec', '--secrets', folder], { managers });
+
+  const runCli = (...args: string[]) => cli(t, ['run', ...args], { managers });
+  const { stdout } = await runCli('--json', '--secret', 'USER_NAME', '--', 'echo', 'postgres');
   t.match(JSON.parse(stdout).result, { output: '***\n', stdoutMasked: false });
 
-  const run = async (...args: string[]) => (await cluster.cli('run', ...args)).code;
+  const run = async (...args: string[]) => (await runCli(...args)).code;
   t.equal(await run('--secret', 'USER_NAME', '--', 'echo', 'postgres'), 74, 'the stars say it');
   t.equal(await run('--secret', 'USER_NAME', '--', 'echo', 'rows'), 0);
   t.equal(await run('--', 'echo', '***'), 0, 'a task without secrets');

@@ -1,5 +1,3 @@
-/** The commands that change many tasks do the same, whether or not the leader has the bulk calls. */
-
 import { once } from 'node:events';
 import { createServer, request } from 'node:http';
 import type { AddressInfo } from 'node:net';
@@ -12,17 +10,13 @@ import { waitFor } from '../../support/wait.ts';
 
 t.setTimeout(300_000);
 
-const NEW_ROUTES = ['/v1/tasks/update', '/v1/tasks/delete', '/v1/tasks/retry-named'];
-
-/** Forwards to a manager, but refuses some routes, as 0.13.0 does with the newer ones. */
+/** Forwards to a manager, but refuses some routes. */
 async function startFront(t: Test, target: string, refusedRoutes: readonly string[]) {
-  const refused = new Set<string>();
   const urls: string[] = [];
   const server = createServer((incoming, response) => {
     const { method, url = '', headers } = incoming;
     urls.push(url);
     if (method === 'POST' && refusedRoutes.some((route) => url.split('?')[0] === route)) {
-      refused.add(url);
       response.writeHead(405, { 'content-type': 'application/problem+json' });
       response.end(JSON.stringify({ code: 'methodNotAllowed', detail: 'use GET, DELETE' }));
       return;
@@ -38,58 +32,49 @@ async function startFront(t: Test, target: string, refusedRoutes: readonly strin
   });
   await once(server.listen(0, '127.0.0.1'), 'listening');
   t.teardown(() => void server.close().closeAllConnections());
-  return { refused, urls, address: `http://127.0.0.1:${(server.address() as AddressInfo).port}` };
+  return { urls, address: `http://127.0.0.1:${(server.address() as AddressInfo).port}` };
 }
 
 t.test('update, cancel, retry and delete', async (t) => {
-  const cluster = await TestCluster.start(t, {
-    plainText: 'a proxy reads the requests',
-    managers: 1,
-    workers: [],
-  });
+  const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
   const { client } = cluster;
-  const direct = cluster.local.addresses[0] as string;
-  const front = await startFront(t, direct, NEW_ROUTES);
+  const queue = 'mail';
 
-  for (const [queue, address] of Object.entries({ current: direct, older: front.address })) {
-    const cli = (...words: string[]) => cluster.cli(...words, '--managers', address);
-    const list = async (state: 'pending' | 'cancelled') =>
-      (await client.listTasks({ queue, state })).map(({ id }) => id);
-    const ids = Array.from({ length: 40 }, (_, n) => `${queue}-${n}`);
-    const tasks = ids.map((id, n) => ({
-      id,
-      name: queue,
-      input: 'Hello',
-      ...(n < 10 && { group: 'g' }),
-    }));
-    await client.submitMany(tasks);
+  const list = async (state: 'pending' | 'cancelled') =>
+    (await client.listTasks({ queue, state })).map(({ id }) => id);
+  const ids = Array.from({ length: 40 }, (_, n) => `${queue}-${n}`);
+  const tasks = ids.map((id, n) => ({
+    id,
+    name: queue,
+    input: 'Hello',
+    ...(n < 10 && { group: 'g' }),
+  }));
+  await client.submitMany(tasks);
 
-    const selection = ['--queue', queue, '--without-group', '--text', 'hELLO', '--ignore-case'];
-    t.match(await cli('update', '--state', 'pending', ...selection, '--priority', '5'), {
-      code: 0,
-      stderr: /30 tasks updated, 0 rejected/,
-    });
-    const priorities = (await client.listTasks({ queue })).map(({ priority }) => priority);
-    t.same(priorities, [...Array(10).fill(0), ...Array(30).fill(5)]);
+  const selection = ['--queue', queue, '--without-group', '--text', 'hELLO', '--ignore-case'];
+  t.match(await cluster.cli('update', '--state', 'pending', ...selection, '--priority', '5'), {
+    code: 0,
+    stderr: /30 tasks updated, 0 rejected/,
+  });
+  const priorities = (await client.listTasks({ queue })).map(({ priority }) => priority);
+  t.same(priorities, [...Array(10).fill(0), ...Array(30).fill(5)]);
 
-    const named = ids.toReversed();
-    for (const [verb, state] of [
-      ['cancel', 'cancelled'],
-      ['retry', 'pending'],
-    ] as const) {
-      const { code, stdout, stderr } = await cli(verb, 'absent', ...named);
-      t.not(code, 0);
-      t.match(stderr, /absent/);
-      t.equal(stdout, named.map((id) => `${id}  ${state}\n`).join(''), `${verb} at ${queue}`);
-    }
-    t.same(await list('pending'), named, 'the tasks are queued in the order of their names');
-
-    await client.cancelTasks({ queue });
-    const { stdout } = await cli('delete', '--state', 'cancelled', ...selection, '--json');
-    t.same(JSON.parse(stdout), { total: 30, changed: 30, rejectedCount: 0, rejected: [] });
-    t.same((await list('cancelled')).sort(), ids.slice(0, 10));
+  const named = ids.toReversed();
+  for (const [verb, state] of [
+    ['cancel', 'cancelled'],
+    ['retry', 'pending'],
+  ] as const) {
+    const { code, stdout, stderr } = await cluster.cli(verb, 'absent', ...named);
+    t.not(code, 0);
+    t.match(stderr, /absent/);
+    t.equal(stdout, named.map((id) => `${id}  ${state}\n`).join(''), verb);
   }
-  t.same([...front.refused].sort(), NEW_ROUTES.toSorted());
+  t.same(await list('pending'), named, 'the tasks are queued in the order of their names');
+
+  await client.cancelTasks({ queue });
+  const { stdout } = await cluster.cli('delete', '--state', 'cancelled', ...selection, '--json');
+  t.same(JSON.parse(stdout), { total: 30, changed: 30, rejectedCount: 0, rejected: [] });
+  t.same((await list('cancelled')).sort(), ids.slice(0, 10));
 
   for (const id of ['delete', 'update', 'retry-named']) {
     await client.submit('x', null, { id });

@@ -1,4 +1,5 @@
 /** A restore must not make a revoked token valid again, so a backup follows each revocation. */
+
 import { createReadStream, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { QuorateClient } from '../../../src/client/index.ts';
@@ -8,6 +9,7 @@ import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.ts';
 import { silentLogger } from '../../../src/shared/logger.ts';
 import { startFaultyProxy } from '../../support/backups/faulty-proxy.ts';
 import { skipWithout, startStore } from '../../support/backups/stores.ts';
+import { VERSION_10 } from '../../support/cluster/replicas.ts';
 import t, { type Test } from '../../support/exact-tap.ts';
 import { InProcessCluster } from '../../support/manager/in-process-cluster.ts';
 import { ManualClock } from '../../support/manual-clock.ts';
@@ -70,6 +72,7 @@ t.test(
     const { cluster, client, revoke } = await startCluster(t, 1, {
       disableController: ['version'],
     });
+    await cluster.lowerVersion(VERSION_10);
     const { untilBackupOf } = await setStore(t, client);
 
     await untilBackupOf(await revoke());

@@ -1,7 +1,8 @@
 /** The rules for sagas that cluster version 11 has brought, each under the versions 10 and 11. */
+
 import { findTaskOrRemains } from '../../../src/cluster/queries/workflows/workflows.ts';
 import { taskId } from '../../../src/model/ids.ts';
-import { OLDEST_PEER_VERSION } from '../../../src/model/versions.ts';
+import { VERSION_10 } from '../../support/cluster/replicas.ts';
 import { RetryStory } from '../../support/cluster/retry-story.ts';
 import {
   add,
@@ -73,8 +74,7 @@ const STORIES: Record<string, [(cluster: RetryStory) => unknown, unknown, unknow
 for (const [what, [play, before, since]] of Object.entries(STORIES))
   t.test(what, async (t) => {
     const old = new RetryStory();
-    for (const { state } of [old.leader, old.follower, old.restarted])
-      state.version = OLDEST_PEER_VERSION;
+    for (const { state } of [old.leader, old.follower, old.restarted]) state.version = VERSION_10;
 
     t.equal(play(old), before, 'under version 10');
     t.equal(play(new RetryStory()), since, 'under version 11');

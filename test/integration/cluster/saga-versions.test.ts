@@ -3,9 +3,9 @@ import { hasUntriedNode } from '../../../src/cluster/queries/nodes/avoidance.ts'
 import { reconcile } from '../../../src/cluster/salvage/reconcile.ts';
 import { Records } from '../../../src/cluster/salvage/records.ts';
 import { taskId } from '../../../src/model/ids.ts';
-import { OLDEST_DATA_VERSION, OLDEST_PEER_VERSION } from '../../../src/model/versions.ts';
+import { OLDEST_DATA_VERSION } from '../../../src/model/versions.ts';
 import { explain } from '../../../src/scheduler/explain/explain.ts';
-import { submit } from '../../support/cluster/replicas.ts';
+import { submit, VERSION_10 } from '../../support/cluster/replicas.ts';
 import { after, RetryStory, withContents } from '../../support/cluster/retry-story.ts';
 import {
   A,
@@ -40,7 +40,7 @@ const afterAllowedFailure = (cluster: RetryStory) =>
 function afterLostDependency(cluster: RetryStory): RetryStory {
   // Since version 11, the dependency is kept.
   for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
-    if (state.version.number > OLDEST_PEER_VERSION.number) state.version = OLDEST_PEER_VERSION;
+    if (state.version.number > VERSION_10.number) state.version = VERSION_10;
 
   cluster.start('first').end('first', 'succeeded');
   cluster.accepts(add(job('a', {}, 'first')));

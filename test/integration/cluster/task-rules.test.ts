@@ -2,9 +2,9 @@
 import { hasUntriedNode } from '../../../src/cluster/queries/nodes/avoidance.ts';
 import { acceptRulesVersion, chooseRulesVersion } from '../../../src/model/steps/task-rules.ts';
 import { getUndoState, INVALID_RESULT } from '../../../src/model/steps/undo.ts';
-import { getNewestVersion, OLDEST_PEER_VERSION, VERSIONS } from '../../../src/model/versions.ts';
+import { getNewestVersion, VERSIONS } from '../../../src/model/versions.ts';
 import { explain } from '../../../src/scheduler/explain/explain.ts';
-import { item, submit } from '../../support/cluster/replicas.ts';
+import { item, submit, VERSION_10 } from '../../support/cluster/replicas.ts';
 import { RetryStory, succeeded } from '../../support/cluster/retry-story.ts';
 import { A, assign, retry } from '../../support/cluster/story.ts';
 import t from '../../support/exact-tap.ts';
@@ -45,7 +45,7 @@ t.test('signals and chunks do not fix the rules', async (t) => {
 t.test('under version 10, no rules are offered or stored', async (t) => {
   const cluster = new RetryStory();
   for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
-    state.version = OLDEST_PEER_VERSION;
+    state.version = VERSION_10;
 
   t.equal(offered(cluster.start('a')), undefined);
   cluster.write('a', STEP, NEW_WORKER);
@@ -98,8 +98,7 @@ t.test('an invalid result starts no undoing, but only under the new rules', asyn
     return getUndoState(cluster.task('a'));
   };
   const old = new RetryStory();
-  for (const { state } of [old.leader, old.follower, old.restarted])
-    state.version = OLDEST_PEER_VERSION;
+  for (const { state } of [old.leader, old.follower, old.restarted]) state.version = VERSION_10;
 
   t.equal(fail(new RetryStory(), NEW_WORKER), 'outstanding');
   t.equal(fail(new RetryStory(), {}), 'running', 'a task of an old worker');

@@ -1,5 +1,7 @@
 /** Which versions a worker must check for a VOLUME whose data would be lost, and against which paths. */
+
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import { VERSION_10 } from '../../support/cluster/replicas.ts';
 import t from '../../support/exact-tap.ts';
 import { VirtualCluster } from '../../support/manager/virtual-cluster.ts';
 import { ServiceCluster } from '../../support/services/service-cluster.ts';
@@ -84,9 +86,7 @@ t.test('a rollback is not checked, even to a version that has reported nothing',
 });
 
 t.test('during an upgrade, nothing is refused, and disposable must wait', async (t) => {
-  const cluster = new ServiceCluster(
-    await VirtualCluster.open({ disabledControllers: ['version'] }),
-  );
+  const cluster = new ServiceCluster(await VirtualCluster.open({ version: VERSION_10 }));
   await cluster.join('w1', 'a');
   t.equal(await deploy(cluster, { image: 'db:1' }), null);
   await t.rejects(cluster.apply('db', { image: 'db:1', disposable: ['/data'] }), {

@@ -11,6 +11,7 @@ import { createInitIntent, prepareDirectory } from '../../../src/manager/bootstr
 import type { RunningManager } from '../../../src/manager/manager.ts';
 import { type OpenOptions, openManager } from '../../../src/manager/open.ts';
 import type { ManagerOptions } from '../../../src/manager/options.ts';
+import { type ClusterVersion, isVersionUnset } from '../../../src/model/versions.ts';
 import { QuorateError } from '../../../src/protocol/errors.ts';
 import type { RequestInput, ResponseOf } from '../../../src/protocol/http.ts';
 import type { RouteName } from '../../../src/protocol/routes.ts';
@@ -178,6 +179,13 @@ export class InProcessCluster {
   async leads(): Promise<number> {
     await waitUntil('a leader', () => this.leader !== null);
     return this.leader as number;
+  }
+
+  /** Makes a single manager behave as if it had found data of an earlier cluster version. */
+  async lowerVersion(version: ClusterVersion): Promise<void> {
+    const { replica } = this.at(await this.leads());
+    await waitUntil('the first version', () => !isVersionUnset(replica.state.version));
+    replica.state.version = version;
   }
 
   get follower(): number {

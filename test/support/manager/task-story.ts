@@ -6,14 +6,13 @@ import { nodeId, session, taskId } from '../../../src/model/ids.ts';
 import { must } from '../../../src/model/util/invariant.ts';
 import type { BulkRoute } from '../../../src/protocol/routes/tasks.ts';
 import type { JsonRoute } from '../../../src/protocol/routes.ts';
-import { item } from '../cluster/replicas.ts';
+import { item, VERSION_10 } from '../cluster/replicas.ts';
 import type { Entry } from '../cluster/story.ts';
 import { VirtualCluster, type VirtualClusterOptions } from './virtual-cluster.ts';
 
 export const run = { type: 'handler', name: 'work' } as const;
 
-/** Without the controller, the cluster stays at the version of the previous release. */
-export const DURING_UPGRADE = { disabledControllers: ['version'] } as const;
+export const DURING_UPGRADE = { version: VERSION_10 } as const;
 
 export async function openStory(options: VirtualClusterOptions = {}) {
   const sim = await VirtualCluster.open({ managers: 3, ...options });

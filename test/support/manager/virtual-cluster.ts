@@ -25,7 +25,11 @@ import { Replica } from '../../../src/manager/replica/replica.ts';
 import type { DivergenceStore } from '../../../src/manager/replica/wiring.ts';
 import type { Limits, ManagerConfig, Timing } from '../../../src/manager/shared/config.ts';
 import { nodeId, session } from '../../../src/model/ids.ts';
-import { getNewestVersion } from '../../../src/model/versions.ts';
+import {
+  type ClusterVersion,
+  getNewestVersion,
+  isVersionUnset,
+} from '../../../src/model/versions.ts';
 import { problem, QuorateError } from '../../../src/protocol/errors.ts';
 import type { RequestInput } from '../../../src/protocol/http.ts';
 import type { JsonRoute, RouteName } from '../../../src/protocol/routes.ts';
@@ -65,6 +69,8 @@ export interface VirtualClusterOptions {
   readonly timing?: Partial<Timing>;
   readonly limits?: Partial<Limits>;
   readonly disabledControllers?: ManagerConfig['disabledControllers'];
+  /** The version with which the managers find their data. Only `finishUpgrade` raises it. */
+  readonly version?: ClusterVersion;
   readonly raft?: Partial<RaftOptions>;
   /** Returns how long the next write to a manager's disk takes. The default is 1 ms. */
   readonly writeMs?: (id: number) => number;
@@ -139,10 +145,12 @@ export class VirtualCluster {
   }
 
   #build(id: number): VirtualManager {
-    const { timing = {}, limits = {}, disabledControllers = [] } = this.#options;
+    const { timing = {}, limits = {}, disabledControllers = [], version } = this.#options;
     const config = {
       ...configOf(this.#founded, id, { clusterId: 'virtual', timing, limits }),
-      disabledControllers,
+      disabledControllers: version
+        ? [...disabledControllers, 'version' as const]
+        : disabledControllers,
     };
 
     const process = this.#newProcess(id);
@@ -240,6 +248,8 @@ export class VirtualCluster {
       },
     });
     await manager.replica.start();
+    const { state } = manager.replica;
+    if (isVersionUnset(state.version)) state.version = this.#options.version ?? state.version;
 
     manager.questions = new WorkerRequests(process.clock);
     const send = this.#options.send?.(manager.id);

@@ -6,7 +6,7 @@
 import type { Client } from '../../../client/client.ts';
 import type { LogChunk } from '../../../client/tasks/logs.ts';
 import { decodeOutput } from '../../../client/tasks/output.ts';
-import { reportsMaskedStdout } from '../../../model/worker-features.ts';
+import { VERSIONS } from '../../../model/versions.ts';
 import type { TaskView } from '../../../protocol/schemas/tasks.ts';
 
 interface PrintedAttempt {
@@ -62,16 +62,11 @@ export class PrintedOutput {
     return result.stdoutMasked ? MASKED : null;
   }
 
-  /** Until a cluster and its worker are upgraded, only the stars show that a secret was masked. */
-  async findUnreportedMask(
-    client: Client,
-    { secrets, attempts }: TaskView,
-  ): Promise<string | null> {
+  /** Under a cluster version without `stdoutMasked`, only the stars show a masked secret. */
+  async findUnreportedMask(client: Client, { secrets }: TaskView): Promise<string | null> {
     if (!this.#hasStars || secrets.length === 0) return null;
 
     const { clusterVersion } = await client.cluster.get();
-    // The node may have left, and a limited token sees no nodes.
-    const node = await client.nodes.get(attempts.at(-1)?.nodeId ?? '').catch(() => null);
-    return reportsMaskedStdout(clusterVersion.number, node?.capabilities?.features) ? null : MASKED;
+    return clusterVersion.number < (VERSIONS.results.stdoutMasked as number) ? MASKED : null;
   }
 }

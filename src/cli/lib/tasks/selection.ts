@@ -3,15 +3,14 @@
  *
  * The user either names tasks by their ids, or selects them with flags such as `--state failed`.
  * Named tasks get a line of output each, in the order of their ids. Selected tasks are changed by
- * the leader. If the leader's release lacks that call, as during a rolling upgrade, this process
- * lists the tasks and changes each of them.
+ * the leader.
  */
 import type { Command } from 'commander';
 import type { Client } from '../../../client/client.ts';
 import type { BulkFilter, BulkResult } from '../../../client/tasks/bulk.ts';
 import { pluralize } from '../../../model/text/counts.ts';
 import { shell } from '../../../model/text/shell.ts';
-import { QuorateError } from '../../../protocol/errors.ts';
+import type { QuorateError } from '../../../protocol/errors.ts';
 import type { TaskView } from '../../../protocol/schemas/tasks.ts';
 import { EXIT, ExitError, formatError, UsageError } from '../../../terminal/exit.ts';
 import {
@@ -27,7 +26,6 @@ import {
   CHANGES_STAY,
   type ClusterFlags,
   createClusterCommand,
-  forEachConcurrently,
   forEachId,
   withClient,
 } from '../command.ts';
@@ -138,12 +136,6 @@ export const actInTurn = <Flags extends SelectionFlags>(
 ): Promise<void> =>
   forEachId(taskIds, async (taskId) => printResult(flags, await act(client, taskId, flags), line));
 
-/** A handler for `catch`, for a call that a leader of the previous release does not have. */
-export function nullIfOldLeader(error: unknown): null {
-  if (error instanceof QuorateError && error.code === 'upgradeUnfinished') return null;
-  throw error;
-}
-
 /** Applies the action to all tasks that match, and returns their number. */
 export async function applyToMatches<Flags extends SelectionFlags>(
   client: Client,
@@ -153,10 +145,9 @@ export async function applyToMatches<Flags extends SelectionFlags>(
 ): Promise<number> {
   if (flags.dryRun === true) return previewMatches(client, filter, action, flags);
 
-  const total = await followBulk(action.done, flags, (onProgress) =>
+  return followBulk(action.done, flags, (onProgress) =>
     action.actOnAll(client, filter, flags, onProgress),
-  ).catch(nullIfOldLeader);
-  return total ?? applyToEach(client, filter, action, flags);
+  );
 }
 
 async function previewMatches<Flags extends SelectionFlags>(
@@ -165,7 +156,7 @@ async function previewMatches<Flags extends SelectionFlags>(
   action: TaskAction<Flags>,
   flags: Flags,
 ): Promise<number> {
-  const tasks = await findTasks(client, filter, { withInputs: true });
+  const tasks = await findTasks(client, filter);
   const preview = await action.preview?.(client, filter, flags);
   const refused = tasks.flatMap((task) => {
     const error = action.findRefusal?.(task, filter);
@@ -183,15 +174,11 @@ async function previewMatches<Flags extends SelectionFlags>(
   return tasks.length;
 }
 
-async function findTasks(
-  client: Client,
-  filter: Filter,
-  { withInputs }: { readonly withInputs: boolean },
-): Promise<TaskView[]> {
+async function findTasks(client: Client, filter: Filter): Promise<TaskView[]> {
   const found: TaskView[] = [];
-  // All tasks are held in memory, so their results and inputs, which can be large, are dropped.
+  // All tasks are held in memory, so their results, which can be large, are dropped.
   for await (const task of search(client, { ...filter, order: 'oldest' }))
-    found.push({ ...task, result: null, run: withInputs ? task.run : null });
+    found.push({ ...task, result: null });
   return found;
 }
 
@@ -214,9 +201,11 @@ async function followBulk(
   let bar: ProgressBar | undefined;
   const result = await change((progress) => {
     latest = progress;
-    bar ??= new ProgressBar(done, () =>
-      toProgress(latest.changed, latest.total, latest.rejectedCount),
-    );
+    bar ??= new ProgressBar(done, () => ({
+      done: latest.changed,
+      total: latest.total,
+      note: latest.rejectedCount === 0 ? '' : `${formatCount(latest.rejectedCount)} rejected`,
+    }));
   }).finally(() => bar?.stop());
 
   return reportResult(done, flags, result);
@@ -240,38 +229,4 @@ function reportResult(done: string, flags: SelectionFlags, result: BulkResult): 
 
 function printRejections(rejected: BulkResult['rejected']): void {
   for (const { error } of rejected.slice(0, MAX_ERRORS_SHOWN)) printStderr(formatError(error));
-}
-
-const toProgress = (changed: number, total: number, rejected: number) => ({
-  done: changed,
-  total,
-  note: rejected === 0 ? '' : `${formatCount(rejected)} rejected`,
-});
-
-async function applyToEach<Flags extends SelectionFlags>(
-  client: Client,
-  filter: Filter,
-  action: TaskAction<Flags>,
-  flags: Flags,
-): Promise<number> {
-  const tasks = await findTasks(client, filter, { withInputs: false });
-  const total = tasks.length;
-  const rejected: { id: string; error: QuorateError }[] = [];
-  let changed = 0;
-  const bar = new ProgressBar(action.done, () => toProgress(changed, total, rejected.length));
-
-  await forEachConcurrently(tasks, async (task) => {
-    try {
-      const refusal = action.findRefusal?.(task, filter);
-      if (refusal) throw refusal;
-      await action.act(client, task.id, flags);
-      changed += 1;
-    } catch (error) {
-      if (!(error instanceof QuorateError)) throw error;
-      rejected.push({ id: task.id, error });
-    }
-  }).finally(() => bar.stop());
-
-  const result = { total, changed, rejectedCount: rejected.length, rejected };
-  return reportResult(action.done, flags, result);
 }

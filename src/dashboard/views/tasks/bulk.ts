@@ -4,9 +4,8 @@
  *
  * A manager does the work: the plan is a dry run of a bulk route.
  */
-import { MISSING_BULK_ROUTE } from '../../../protocol/routes/tasks.ts';
 import type { BulkProgress, TaskView } from '../../../protocol/schemas/tasks.ts';
-import { ApiError } from '../../api.ts';
+import type { ApiError } from '../../api.ts';
 import type { Caller } from '../../rights.ts';
 import { UnknownOutcome } from '../../write.ts';
 import { type BulkRequest, canApply, narrow, RUN_NOW, type TaskAction } from './actions.ts';
@@ -86,7 +85,7 @@ async function search(
       .callBulk({ filter, dryRun: true, ...(cursor && { cursor }) }, signal)
       .catch((error: ApiError) => {
         // A dry run changes nothing, whatever has become of it.
-        throw error instanceof UnknownOutcome ? error.lastError : explainOlderLeader(error);
+        throw error instanceof UnknownOutcome ? error.lastError : error;
       });
 
   let last = await call(null);
@@ -95,18 +94,6 @@ async function search(
     last = await call(last.cursor);
   }
   return { filter, last };
-}
-
-/** During an upgrade, the leader can be older than the manager that has served this page. */
-function explainOlderLeader(error: ApiError): ApiError {
-  if (error.code === 'methodNotAllowed')
-    return new ApiError('upgradeUnfinished', MISSING_BULK_ROUTE);
-  if (!error.problem?.reason.startsWith('unknown field')) return error;
-
-  return new ApiError(
-    'upgradeUnfinished',
-    'the leader still runs an older release, which does not know this filter: select the tasks in the list, or try again when all managers have been upgraded',
-  );
 }
 
 function sumProgress(changes: readonly Change[]): Progress & Pick<Plan, 'total' | 'found'> {

@@ -9,8 +9,7 @@ import { MAX_TOKENS } from '../../../../src/model/access/credentials.ts';
 import type { Command } from '../../../../src/model/command.ts';
 import { nodeId } from '../../../../src/model/ids.ts';
 import { withOptions } from '../../../../src/model/tasks/spec.ts';
-import { OLDEST_PEER_VERSION } from '../../../../src/model/versions.ts';
-import { register } from '../../../support/cluster/replicas.ts';
+import { register, VERSION_10 } from '../../../support/cluster/replicas.ts';
 import { job, putSchedule, putToken, Story, stale, times } from '../../../support/cluster/story.ts';
 import t from '../../../support/exact-tap.ts';
 import { slow } from '../../../support/slow.ts';
@@ -126,8 +125,7 @@ t.test('only the holder of the key moves a name to a new token', async () => {
   cluster.accepts(rotate('k1'));
 
   const old = new Story();
-  for (const { state } of [old.leader, old.follower, old.restarted])
-    state.version = OLDEST_PEER_VERSION;
+  for (const { state } of [old.leader, old.follower, old.restarted]) state.version = VERSION_10;
   old.accepts(...join).refuses(rotate('k1'), otherToken);
 });
 

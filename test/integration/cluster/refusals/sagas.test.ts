@@ -4,8 +4,8 @@
  */
 
 import { taskId } from '../../../../src/model/ids.ts';
-import { OLDEST_DATA_VERSION, OLDEST_PEER_VERSION } from '../../../../src/model/versions.ts';
-import { item, NEWEST_VERSION, submit } from '../../../support/cluster/replicas.ts';
+import { OLDEST_DATA_VERSION } from '../../../../src/model/versions.ts';
+import { item, NEWEST_VERSION, submit, VERSION_10 } from '../../../support/cluster/replicas.ts';
 import { after } from '../../../support/cluster/retry-story.ts';
 import {
   A,
@@ -207,7 +207,7 @@ t.test('a task is not retried once the steps after its irreversible step are und
 });
 
 // Version 10 removes the dependency, and later versions keep what the undoing may need of it.
-for (const version of [OLDEST_PEER_VERSION, NEWEST_VERSION])
+for (const version of [VERSION_10, NEWEST_VERSION])
   t.test(
     `an undoing must not go behind its own dependent, at version ${version.number}`,
     async () => {
@@ -253,7 +253,7 @@ t.test('the children of a task are not deleted once that task has been retried',
 t.test('version 10 does not look at the root of a purge', async () => {
   const cluster = new Story();
   for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
-    state.version = OLDEST_PEER_VERSION;
+    state.version = VERSION_10;
   cluster.start('a').accepts({ type: 'purge', upTo: 0, rootId: A });
 });
 

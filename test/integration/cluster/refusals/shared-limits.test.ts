@@ -1,6 +1,7 @@
 /** Refused values of `limitedBy`. queues.test.ts explains the `Story`. */
 
 import type { Command, CommandOf } from '../../../../src/model/command.ts';
+import { VERSION_10 } from '../../../support/cluster/replicas.ts';
 import { Story, setQueue } from '../../../support/cluster/story.ts';
 import t from '../../../support/exact-tap.ts';
 import { VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
@@ -95,7 +96,7 @@ t.test("a limited token cannot join, leave or change another team's limit", asyn
 });
 
 t.test('limitedBy waits for the end of the upgrade', async (t) => {
-  const sim = await VirtualCluster.open({ disabledControllers: ['version'] });
+  const sim = await VirtualCluster.open({ version: VERSION_10 });
   const set = (id: string, body: object) =>
     sim.wait(sim.call(sim.leader, 'updateQueue', { params: { id }, body }));
   await set('ses', { concurrency: 1, limitedBy: null });

@@ -1,9 +1,11 @@
 /** The grant `controlsQueues`, with real tokens over HTTP. */
+
 import { QuorateClient } from '../../../../src/client/index.ts';
 import { readConsoleKey } from '../../../../src/manager/keys/console-key.ts';
 import { must } from '../../../../src/model/util/invariant.ts';
 import { mayCall, type RouteName, routes } from '../../../../src/protocol/routes.ts';
 import type { CreateTokenBody } from '../../../../src/protocol/schemas/access.ts';
+import { VERSION_10 } from '../../../support/cluster/replicas.ts';
 import t from '../../../support/exact-tap.ts';
 import { InProcessCluster } from '../../../support/manager/in-process-cluster.ts';
 import { VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
@@ -146,7 +148,7 @@ t.test('no other token has the grant', async (t) => {
 });
 
 t.test('the grant waits for the end of the upgrade', async (t) => {
-  const old = new ServiceCluster(await VirtualCluster.open({ disabledControllers: ['version'] }));
+  const old = new ServiceCluster(await VirtualCluster.open({ version: VERSION_10 }));
   const body = { name: 'web', role: 'submit', controlsQueues: true };
   await old.call('createToken', { body: { name: 'plain', role: 'submit' } });
   await t.rejects(old.call('createToken', { body }), { code: 'upgradeUnfinished' });

@@ -1,4 +1,5 @@
 /** A worker restarts with a new join token, with a certificate and behind a proxy that ends TLS. */
+
 import { createPublicKey, generateKeyPairSync, sign } from 'node:crypto';
 import { cpSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -8,6 +9,7 @@ import type { CreateTokenBody } from '../../../../src/protocol/schemas/access.ts
 import { withSystemCa } from '../../../../src/protocol/token.ts';
 import type { Logger } from '../../../../src/shared/logger.ts';
 import { openDialer } from '../../../../src/worker/connection/websocket.ts';
+import { VERSION_10 } from '../../../support/cluster/replicas.ts';
 import { temporary } from '../../../support/e2e/cluster.ts';
 import t, { type Test } from '../../../support/exact-tap.ts';
 import { InProcessCluster } from '../../../support/manager/in-process-cluster.ts';
@@ -26,6 +28,7 @@ async function setUp(t: Test, { isProxied = false, isUpgrading = false }) {
   });
   const { adminToken } = await cluster.init();
   const manager = await cluster.start(1);
+  if (isUpgrading) await cluster.lowerVersion(VERSION_10);
   const admin = cluster.closing(
     new QuorateClient({ managers: [manager.apiAddress], token: adminToken }),
   );

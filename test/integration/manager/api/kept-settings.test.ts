@@ -1,6 +1,8 @@
 /** `quorate apply` keeps the settings of a queue that an update has set last. */
+
 import { QUEUE_SETTINGS } from '../../../../src/model/queue.ts';
 import type { QueueOptions } from '../../../../src/protocol/schemas/queues.ts';
+import { VERSION_10 } from '../../../support/cluster/replicas.ts';
 import t from '../../../support/exact-tap.ts';
 import { VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
 import { ServiceCluster } from '../../../support/services/service-cluster.ts';
@@ -133,7 +135,7 @@ t.test('a refusal names the kept setting that the file does not show', async (t)
 });
 
 t.test('before the upgrade is finished, nothing is kept or stored', async (t) => {
-  const { cluster, apply, update, read } = await open({ disabledControllers: ['version'] });
+  const { cluster, apply, update, read } = await open({ version: VERSION_10 });
   await update({ concurrency: 5 });
   t.equal(cluster.state.queues.byName.get('mail')?.updates, null);
   await apply({});

@@ -1,6 +1,7 @@
 /** When the skipped times of a schedule with `every: 1s` and `overlap: skip` mean that it fails. */
 
 import { taskId } from '../../../../src/model/ids.ts';
+import { VERSION_10 } from '../../../support/cluster/replicas.ts';
 import t from '../../../support/exact-tap.ts';
 import { succeeded, VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
 
@@ -18,7 +19,7 @@ async function listAlertSeconds(seconds: number, runs: Runs): Promise<number[]> 
   const sim = await VirtualCluster.open({
     managers: 1,
     timing: { leaseMs: 600_000 },
-    disabledControllers: isUpgrading ? ['version'] : [],
+    ...(isUpgrading && { version: VERSION_10 }),
   });
   const { session } = await sim.wait(sim.register(sim.leader, 'n', { slots: 1 }));
   const { state } = sim.leader.replica;

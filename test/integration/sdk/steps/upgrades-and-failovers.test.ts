@@ -1,6 +1,7 @@
 /** Large results, kept chunks and irreversible steps, across an upgrade and a change of the leader. */
+
 import { type Handler, type HandlerContext, NonRetryableError } from '../../../../src/index.ts';
-import { OLDEST_PEER_VERSION } from '../../../../src/model/versions.ts';
+import { VERSION_10 } from '../../../support/cluster/replicas.ts';
 import t from '../../../support/exact-tap.ts';
 import { type Fleet, openFleet } from '../../../support/probation/fleet.ts';
 
@@ -45,7 +46,7 @@ for (const [what, [program, code]] of Object.entries(PROGRAMS))
     const { state } = fleet.cluster;
     const { version } = state;
 
-    state.version = OLDEST_PEER_VERSION;
+    state.version = VERSION_10;
     const oldId = await fleet.submit('order');
     await fleet.elapse(2000);
     state.version = version;
@@ -134,7 +135,7 @@ t.test('a running task keeps the old order of its undos', async (t) => {
   const { state } = fleet.cluster;
   const { version } = state;
 
-  state.version = OLDEST_PEER_VERSION;
+  state.version = VERSION_10;
   await fleet.submit('order');
   await fleet.elapse(2000);
   state.version = version;

@@ -50,25 +50,24 @@ const toChunk = (text: string, fields: Partial<LogChunk> = {}) =>
     ...fields,
   }) as LogChunk;
 
-t.test('stars count as a masked secret if the worker is too old to report one', async (t) => {
-  const printed = new PrintedOutput();
-  async function* chunks() {
-    yield* [toChunk('OWNER TO *'), toChunk('*'), toChunk('*')];
-  }
-  for await (const _ of printed.count('t', chunks()));
+t.test(
+  'stars count as a masked secret under a cluster version that cannot report one',
+  async (t) => {
+    const printed = new PrintedOutput();
+    async function* chunks() {
+      yield* [toChunk('OWNER TO *'), toChunk('*'), toChunk('*')];
+    }
+    for await (const _ of printed.count('t', chunks()));
 
-  const task = { secrets: ['USER_NAME'], attempts: [{ nodeId: 'w' }] } as unknown as TaskView;
-  const findWith = (getNode: () => Promise<unknown>) => {
-    const cluster = { get: async () => ({ clusterVersion: { number: 11 } }) };
-    return printed.findUnreportedMask({ cluster, nodes: { get: getNode } } as never, task);
-  };
-  const ofRelease = (release: string) => async () => ({
-    capabilities: { features: [`release-${release}`] },
-  });
-  t.match(await findWith(ofRelease('0.13.0')), /secret/);
-  t.equal(await findWith(ofRelease('0.14.0')), null);
-  t.equal(await findWith(() => Promise.reject(new Error('permissionDenied'))), null);
-});
+    const task = { secrets: ['USER_NAME'] } as unknown as TaskView;
+    const findUnder = (number: number) => {
+      const cluster = { get: async () => ({ clusterVersion: { number } }) };
+      return printed.findUnreportedMask({ cluster } as never, task);
+    };
+    t.match(await findUnder(10), /secret/);
+    t.equal(await findUnder(11), null);
+  },
+);
 
 t.test('a node that was silent for a while leaves no gap in a followed log', async (t) => {
   const hasGap = (follow: boolean, ...chunks: LogChunk[]) => {

@@ -26,8 +26,7 @@ import {
   STORED_OPTIONS,
 } from '../../../../src/model/task.ts';
 import { createTask, withOptions, withStatus } from '../../../../src/model/tasks/spec.ts';
-import { OLDEST_PEER_VERSION } from '../../../../src/model/versions.ts';
-import { BLANK_SPEC, Replica, submit } from '../../../support/cluster/replicas.ts';
+import { BLANK_SPEC, Replica, submit, VERSION_10 } from '../../../support/cluster/replicas.ts';
 import { setQueue } from '../../../support/cluster/story.ts';
 import t from '../../../support/exact-tap.ts';
 
@@ -161,10 +160,10 @@ t.test('every field of every table counts, unless it has its default', async (t)
 
 t.test('during an upgrade, the record of a queue names no newer setting', async (t) => {
   const newer = Object.entries(versionsOf(QUEUE_ROWS))
-    .filter(([, since]) => since > OLDEST_PEER_VERSION.number)
+    .filter(([, since]) => since > VERSION_10.number)
     .map(([path]) => path.split('.').at(-1) as string);
   const replica = new Replica();
-  replica.state.version = OLDEST_PEER_VERSION;
+  replica.state.version = VERSION_10;
   const commands = [setQueue('mail', { concurrency: 5 }), setQueue('plain', { limitedBy: null })];
   replica.apply({ at: 1000, commands }, 1);
   replica.restart();

@@ -294,6 +294,7 @@ t.test('a rolling upgrade cannot skip a release', async (t) => {
   };
 
   t.match(upgrade('a1 w2', '0.14.0'), refused('beside 0.14.0: w2. Upgrade one release at a time'));
+  t.match(upgrade('a1 w2', '0.15.1', runs('0.14.0-aaaa')), refused('beside 0.15.1: a1. Upgrade'));
   t.match(upgrade('a1 w2', '0.13.0'), { refusals: [] });
   t.match(upgrade('a1 w2', '0.14.0', runs('0.13.0-aaaa')), { refusals: [] });
   t.match(upgrade('a1 w2', '0.14.0', { ...runs('0.12.0-aaaa'), ...STOPPED }), { refusals: [] });

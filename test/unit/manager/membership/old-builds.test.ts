@@ -1,12 +1,14 @@
 /** Managers whose releases cannot share a cluster are refused before either changes anything. */
+
 import { createJoinIntent } from '../../../../src/manager/bootstrap/join-intent.ts';
-import { getNewestVersion, OLDEST_DATA_VERSION, VERSIONS } from '../../../../src/model/versions.ts';
+import { getNewestVersion, VERSIONS } from '../../../../src/model/versions.ts';
 import type { Transport } from '../../../../src/protocol/transport.ts';
+import { VERSION_10 } from '../../../support/cluster/replicas.ts';
 import t from '../../../support/exact-tap.ts';
 import { VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
 import { SimRandom } from '../../../support/simulated/random.ts';
 
-const TOO_OLD = { code: 'invalidRequest', message: /older than Quorate 0\.13\.0.*#skip-releases/ };
+const TOO_OLD = { code: 'invalidRequest', message: /older than Quorate 0\.14\.0.*#skip-releases/ };
 
 const join = (sim: VirtualCluster, build: object) => {
   const addresses = { peer: 'm4:7201', api: 'http://m4:7101' };
@@ -14,12 +16,11 @@ const join = (sim: VirtualCluster, build: object) => {
   return sim.wait(sim.call(sim.leader, 'joinCluster', { body: { ...manager, ...build } }));
 };
 
-t.test('0.12.0 is not admitted, even if the cluster still has its version', async (t) => {
-  const sim = await VirtualCluster.open({ disabledControllers: ['version'] });
-  sim.leader.replica.state.version = OLDEST_DATA_VERSION;
+t.test('0.13.0 is not admitted, even if the cluster still has its version', async (t) => {
+  const sim = await VirtualCluster.open({ version: VERSION_10 });
 
-  await t.rejects(join(sim, { maxVersion: 9 }), TOO_OLD);
-  await t.resolves(join(sim, { maxVersion: 10 }));
+  await t.rejects(join(sim, { maxVersion: 10 }), TOO_OLD);
+  await t.resolves(join(sim, { maxVersion: 11 }));
 });
 
 t.test('a build that does not know the cluster version is not admitted', async (t) => {
@@ -34,11 +35,11 @@ t.test('a build that does not know the cluster version is not admitted', async (
 });
 
 t.test('this build does not prepare to join a cluster of an unsupported release', async (t) => {
-  const response = { name: 'm1', clusterId: 'old', version: '0.12.0' };
+  const response = { name: 'm1', clusterId: 'old', version: '0.13.0' };
   const transport = { call: async () => ({ kind: 'ok', response }) } as unknown as Transport;
 
   await t.rejects(createJoinIntent(transport, 'http://m1:7101', new SimRandom(1)), {
     code: 'invalidRequest',
-    message: /m1 at http:\/\/m1:7101 runs Quorate 0\.12\.0.*#skip-releases/,
+    message: /m1 at http:\/\/m1:7101 runs Quorate 0\.13\.0.*#skip-releases/,
   });
 });

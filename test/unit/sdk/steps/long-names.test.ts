@@ -1,10 +1,11 @@
 /** Names such as `fetch ${url}`, under the cluster versions 10 and 11. */
+
 import { createHash } from 'node:crypto';
 import type { Handler, HandlerContext } from '../../../../src/index.ts';
 import { Replica } from '../../../../src/manager/replica/replica.ts';
-import { OLDEST_PEER_VERSION } from '../../../../src/model/versions.ts';
 import { createTestCluster } from '../../../../src/testing/index.ts';
 import { toUndoName } from '../../../../src/worker/executors/handler/steps/requests.ts';
+import { VERSION_10 } from '../../../support/cluster/replicas.ts';
 import t, { type Test } from '../../../support/exact-tap.ts';
 
 const LONG = `fetch https://example.com/?q=${'x'.repeat(2000)}`;
@@ -90,7 +91,7 @@ t.test('under version 10, a long name is refused before its step runs', async (t
   const { client, replica, run } = await start(t, (name: string, { step }) =>
     step(name, () => ++runs),
   );
-  replica.state.version = OLDEST_PEER_VERSION;
+  replica.state.version = VERSION_10;
 
   t.match(await run(LONG), { state: 'failed', result: { error: /quorate upgrade finish/ } });
   t.equal(runs, 0);
@@ -102,7 +103,7 @@ t.test(
   'under version 10, the managers refuse a long name that a worker has let pass',
   async (t) => {
     const { replica, run } = await start(t, (_, { step }) => {
-      replica.state.version = OLDEST_PEER_VERSION;
+      replica.state.version = VERSION_10;
       return step(LONG, () => 1);
     });
 

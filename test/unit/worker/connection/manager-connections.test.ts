@@ -523,7 +523,7 @@ t.test(
   },
 );
 
-for (const release of [undefined, '0.2.0'])
+for (const release of [undefined, '0.2.0', '0.13.0'])
   t.test(`the worker does not register with a manager of the release ${release}`, async (t) => {
     const { socketTo, emitted, target } = setUp([A]);
     await settle();
@@ -541,7 +541,7 @@ for (const release of [undefined, '0.2.0'])
 t.test('a worker backs off from managers that close the connection at its hello', async (t) => {
   for (const [response, maxConnections, status] of [
     [{ wrongCluster: 'this is cluster b' }, 25, /another cluster.*Restart this worker/],
-    // A manager of an older release gives no reason.
+    // A proxy that closes the connection gives no reason.
     [null, 125, /not reached \(closed\)/],
   ] as const) {
     const { clock, sockets, socketTo, emitted } = setUp([A]);

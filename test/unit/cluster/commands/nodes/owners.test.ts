@@ -7,8 +7,7 @@
 import { MAX_NODE_OWNERS, type Token } from '../../../../../src/model/access/credentials.ts';
 import type { Command } from '../../../../../src/model/command.ts';
 import { nodeId } from '../../../../../src/model/ids.ts';
-import { OLDEST_PEER_VERSION } from '../../../../../src/model/versions.ts';
-import { bare, Cluster, register } from '../../../../support/cluster/replicas.ts';
+import { bare, Cluster, register, VERSION_10 } from '../../../../support/cluster/replicas.ts';
 import t from '../../../../support/exact-tap.ts';
 
 const NODE = nodeId('n');
@@ -189,7 +188,6 @@ t.test('the holder of the key moves a living node to a token that covers it', as
   cluster.one(registerAs('b', 'k2'), 'registered');
 
   const old = new Cluster();
-  for (const { state } of [old.leader, old.follower, old.restarted])
-    state.version = OLDEST_PEER_VERSION;
+  for (const { state } of [old.leader, old.follower, old.restarted]) state.version = VERSION_10;
   t.match(join(old).one(rotate('b', 'k2', 'k1'), 'nodeOwned'), { reason: 'otherToken' });
 });

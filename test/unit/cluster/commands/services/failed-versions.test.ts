@@ -1,6 +1,6 @@
 /** A service remembers which of its versions have failed. */
 
-import { OLDEST_PEER_VERSION } from '../../../../../src/model/versions.ts';
+import { VERSION_10 } from '../../../../support/cluster/replicas.ts';
 import t from '../../../../support/exact-tap.ts';
 import { Rollout } from '../../../../support/probation/rollout.ts';
 
@@ -22,6 +22,6 @@ t.test('a failed version is forgotten when the service drops it', async (t) => {
 
 t.test('nothing is recorded before the upgrade is finished', async (t) => {
   const rollout = new Rollout();
-  rollout.state.version = OLDEST_PEER_VERSION;
+  rollout.state.version = VERSION_10;
   t.notOk('failedVersions' in failUpdate(rollout).update().service);
 });

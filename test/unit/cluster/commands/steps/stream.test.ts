@@ -16,8 +16,7 @@ import { PayloadStore } from '../../../../../src/cluster/state/tasks/payloads.ts
 import { taskId } from '../../../../../src/model/ids.ts';
 import { isReset, type Segment } from '../../../../../src/model/steps/stream.ts';
 import { measureSegments } from '../../../../../src/model/steps/stream-size.ts';
-import { OLDEST_PEER_VERSION } from '../../../../../src/model/versions.ts';
-import { Cluster, submit } from '../../../../support/cluster/replicas.ts';
+import { Cluster, submit, VERSION_10 } from '../../../../support/cluster/replicas.ts';
 import t from '../../../../support/exact-tap.ts';
 import { seededRandom } from '../../../../support/seeded-random.ts';
 import { isQuick } from '../../../../support/slow.ts';
@@ -155,7 +154,7 @@ t.test('chunks that are withdrawn between two kept ranges stay hidden', async (t
 t.test('under version 10, no chunks are kept', async (t) => {
   const { cluster, write, createReader } = start();
   for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
-    state.version = OLDEST_PEER_VERSION;
+    state.version = VERSION_10;
 
   write({ name: 'step', chunks: ['1'] });
   cluster.write('a', [], { keptSteps: ['step'] });

@@ -182,7 +182,7 @@ t.test('a handler with a short history is replayed', async (t) => {
 
 t.test('a run is replayed if the assignment does not simply follow it', async (t) => {
   const wakes: Record<string, (task: TaskDriver) => Promise<unknown>> = {
-    'a leader of 0.13.0': (task) => task.wake({ continues: undefined as never }),
+    'no word of the previous attempt': (task) => task.wake({ continues: undefined as never }),
     'another attempt in between': (task) => {
       task.endWait();
       return task.start({ continues: { epoch: 7, ends: task.entries.slice(-1) } }).done;

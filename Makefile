@@ -32,9 +32,7 @@ $(NODE_MODULES): package-lock.json
 	@touch $@
 
 $(PACKAGE): $(NODE_MODULES) $(PACKAGE_SOURCES)
-	@$(TSC) --project src/build/tsconfig.declarations.json
 	@node --import ./src/build/strip-types.js --disable-warning=ExperimentalWarning src/build/library.ts
-	@rm -r .out/declarations
 	@touch $@
 
 build: $(PACKAGE) ## write the npm package's code, its declarations and the dashboard to dist/

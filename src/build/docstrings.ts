@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { object } from '../model/options/types.ts';
 import { PREVIEW_NOTICE } from '../model/stability.ts';
-import { DECLARATIONS } from './declarations.ts';
+import { packageRoot } from '../shared/package.ts';
 
 /** A JSON Schema, as far as it is read here. */
 interface Described {
@@ -78,10 +78,12 @@ function annotate(declarations: string, schemaOf: (name: string) => Described | 
   return annotated.join('\n').replace(INTERNAL_MEMBER, '');
 }
 
-export async function addDocstrings(root: string): Promise<void> {
+/** `compiled` is the folder in which the compiler has written the declarations of all sources. */
+export async function addDocstrings(compiled: string): Promise<void> {
+  const root = packageRoot();
   for (const folder of ['src/protocol/schemas', 'src/protocol/backups', 'src/model/options']) {
     for (const file of readdirSync(join(root, folder)).filter((name) => name.endsWith('.ts'))) {
-      const path = join(root, DECLARATIONS, folder, file.replace(/\.ts$/, '.d.ts'));
+      const path = join(compiled, folder, file.replace(/\.ts$/, '.d.ts'));
       const exported = await import(pathToFileURL(join(root, folder, file)).href);
       // By convention, `*_ROWS` is a table of options, and `*Fields` has the properties that
       // several schemas share. Any other export is taken as a schema.

@@ -28,16 +28,14 @@ import { packageName, packageRoot } from '../shared/package.ts';
 import { readPythonFiles, THREADS } from '../worker/shared/assets.ts';
 import { nameChunk } from './chunk-names.ts';
 import { buildDashboard } from './dashboard.ts';
-import { copyDeclarations, toJavaScript } from './declarations.ts';
-import { addDocstrings } from './docstrings.ts';
-import { formatNotices, listShippedPackages, SBOM_FILE, toSbom } from './packages.ts';
+import { toJavaScript, writeDeclarations } from './declarations.ts';
+import { formatNotices, INSTALLED, listShippedPackages, SBOM_FILE, toSbom } from './packages.ts';
 import { createWheel, readPythonProject } from './wheel.ts';
 
 process.chdir(packageRoot());
 const read = (path: string): string => readFileSync(path, 'utf8');
 const write = (name: string, text: string): void => writeFileSync(`dist/lib/${name}`, text);
-const { version, engines, dependencies, peerDependencies } = JSON.parse(read('package.json'));
-const INSTALLED = Object.keys({ ...dependencies, ...peerDependencies });
+const { version, engines } = JSON.parse(read('package.json'));
 
 /** The modules that applications can import, such as `quorate-cluster/client`. */
 const ENTRIES: Record<string, string> = {
@@ -336,6 +334,5 @@ writeEntryWrappers(libraryChunks);
 await writeSampleModules();
 writePythonPackage();
 writeLicensesAndSbom();
-await addDocstrings(packageRoot());
-copyDeclarations(packageRoot(), Object.values(ENTRIES), INSTALLED);
+await writeDeclarations(Object.values(ENTRIES), 'dist/types');
 allowPacking();

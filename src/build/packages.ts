@@ -8,6 +8,12 @@ import { packageName, packageRoot, packageVersion } from '../shared/package.ts';
 
 export const SBOM_FILE = 'dist/lib/sbom.cdx.json';
 
+const { dependencies, peerDependencies } = JSON.parse(
+  readFileSync(join(packageRoot(), 'package.json'), 'utf8'),
+);
+/** The packages that npm installs beside ours. All others that we use are bundled. */
+export const INSTALLED: readonly string[] = Object.keys({ ...dependencies, ...peerDependencies });
+
 /** Packages whose published files already contain another package, which a bundler cannot see. */
 const CONTAINED: Record<string, string> = {
   'node_modules/@dagrejs/dagre': 'node_modules/@dagrejs/graphlib',

@@ -178,5 +178,5 @@ export async function renderCliReference(): Promise<string> {
     '## Common flags',
     ...groupBlocks,
   ];
-  return `${blocks.join('\n\n').replaceAll(packageRoot(), 'PACKAGE')}\n`;
+  return `${blocks.join('\n\n')}\n`;
 }

@@ -3,7 +3,7 @@ import { checkPage } from './generated.ts';
 import { renderSdkReference } from './sdk-reference.ts';
 
 t.test('the SDK reference follows the declarations', async (t) => {
-  const { page, undocumented } = renderSdkReference(t.testdir());
+  const { page, undocumented } = await renderSdkReference(t.testdir());
   checkPage(t, 'docs/reference/sdk-reference.md', page);
   t.same(page.match(/^`type .*\btypeof\b.*/gm), null, 'no type is shown as a computation');
   t.same(page.match(/Type\.T\w+|object & object/g), null, 'and none as its schema');

@@ -3,7 +3,7 @@
  * against. Classes, functions and options get a whole entry, and a type that a call returns gets one
  * line. All other types are left to the reader's editor, but they need their docstrings too.
  */
-import { readFileSync, writeFileSync } from 'node:fs';
+import { writeFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import type { Node } from 'typescript/ast';
 import {
@@ -14,6 +14,7 @@ import {
   type Symbol as TsSymbol,
   type Type,
 } from 'typescript/sync';
+import { writeDeclarations } from '../../src/build/declarations.ts';
 import { createOpenApi } from '../../src/protocol/openapi.ts';
 import { packageRoot } from '../support/package-root.ts';
 
@@ -56,13 +57,16 @@ interface Module {
   readonly symbols: TsSymbol[];
 }
 
-/** Passes the exports of each module to `read`. `directory` is for a temporary file. */
-export function readPublishedTypes<Result>(
+/** Passes the exports of each module to `read`. `directory` is for temporary files. */
+export async function readPublishedTypes<Result>(
   directory: string,
   read: (checker: Checker, modules: Module[]) => Result,
-): Result {
-  const { exports } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8'));
-  const files = ENTRIES.map((entry) => join(ROOT, exports[`./${entry}`].import.types));
+): Promise<Result> {
+  await writeDeclarations(
+    ENTRIES.map((entry) => `src/${entry}/index.ts`),
+    directory,
+  );
+  const files = ENTRIES.map((entry) => join(directory, `src/${entry}/index.d.ts`));
   const config = join(directory, 'tsconfig.json');
   writeFileSync(config, JSON.stringify({ files, compilerOptions: { module: 'nodenext' } }));
 
@@ -86,8 +90,10 @@ export function readPublishedTypes<Result>(
   }
 }
 
-/** `directory` is for a temporary file. `undocumented` has what lacks a docstring, as FILE: CODE. */
-export function renderSdkReference(directory: string): { page: string; undocumented: string[] } {
+/** `directory` is for temporary files. `undocumented` has what lacks a docstring, as FILE: CODE. */
+export function renderSdkReference(
+  directory: string,
+): Promise<{ page: string; undocumented: string[] }> {
   return readPublishedTypes(directory, (checker, modules) => {
     const seen = new Set<TsSymbol>();
     const undocumented = new Set<string>();
@@ -95,7 +101,7 @@ export function renderSdkReference(directory: string): { page: string; undocumen
       const comment = commentOf(node);
       if (comment === '')
         undocumented.add(
-          `${relative(ROOT, node.getSourceFile().fileName)}: ${toCode(node.getText()).slice(0, 80)}`,
+          `${relative(directory, node.getSourceFile().fileName)}: ${toCode(node.getText()).slice(0, 80)}`,
         );
       return comment;
     };

@@ -29,9 +29,9 @@ const findAll = (text: string, pattern: RegExp): string[] =>
   [...text.matchAll(pattern)].map(([, found = '']) => found);
 const own = (owner: string, names: readonly string[]): Name[] => names.map((name) => [owner, name]);
 
-/** `directory` is for a temporary file. */
+/** `directory` is for temporary files. */
 export async function listStableNames(directory: string): Promise<Name[]> {
-  const names = [...listSdkNames(directory), ...listHttpNames(), ...listPythonNames()];
+  const names = [...(await listSdkNames(directory)), ...listHttpNames(), ...listPythonNames()];
   for (const entry of COMMANDS.filter(({ preview }) => !preview))
     names.push(...listCommandNames(markPreview(await loadCommand(entry)), 'quorate'));
 
@@ -66,7 +66,7 @@ function listCommandNames(command: Command, parent: string): Name[] {
 const isStable = (symbol: TsSymbol): boolean =>
   !declarationsOf(symbol).some((node) => commentOf(node).startsWith('**Preview.**'));
 
-function listSdkNames(directory: string): Name[] {
+function listSdkNames(directory: string): Promise<Name[]> {
   return readPublishedTypes(directory, (checker, modules) =>
     modules.flatMap(({ entry, symbols }) =>
       symbols

@@ -72,7 +72,18 @@ t.test(
       await files.beginReplacement(path, 'c', () => true)();
     })`;
 
-    const flags = ['-fy', '-e', 'trace=fsync,/^rename', '-E', 'UV_USE_IO_URING=0', '-o', trace];
+    // Node.js renames the files of its compile cache too.
+    const flags = [
+      '-fy',
+      '-E',
+      'NODE_COMPILE_CACHE',
+      '-e',
+      'trace=fsync,/^rename',
+      '-E',
+      'UV_USE_IO_URING=0',
+      '-o',
+      trace,
+    ];
     execFileSync('strace', [...flags, process.execPath, '-e', script, path]);
 
     // With -y, strace prints `fsync(3</path>)`. Capture that path, or match any kind of rename.

@@ -4,7 +4,7 @@
  * Exits with 1 if the agent takes too much memory after its start.
  *
  * With `--load lists`, the tasks are small, and are listed by text, group and node.
- * `node dist/bench/aged.js [--base BUILD] [--load lists] [--tasks 1000000] [--rounds 5]`
+ * `node bench/aged.ts [--base BUILD] [--load lists] [--tasks 1000000] [--rounds 5]`
  */
 import { execFileSync } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
@@ -13,6 +13,8 @@ import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { packageRoot } from '../test/support/package-root.ts';
 import { printTable, progress, ratios, series, spread } from '../test/support/report.ts';
+import { shuffled } from '../test/support/turns.ts';
+import { compileProgram } from './support/programs.ts';
 import { requireAtMost } from './support/verdict.ts';
 
 /** A million finished tasks exceed this bound if the agent keeps more of them than their index. */
@@ -27,12 +29,12 @@ const { values } = parseArgs({
   },
 });
 const APPLICATIONS = new Map([
-  ['aged', 'aged-application.js'],
-  ['lists', 'lists-application.js'],
+  ['aged', 'aged-application.ts'],
+  ['lists', 'lists-application.ts'],
 ]);
 const script = APPLICATIONS.get(values.load);
 if (script === undefined) throw new Error('--load must be aged or lists');
-const application = join(packageRoot(), 'dist/bench/support', script);
+const application = compileProgram(script);
 const builds = [packageRoot(), ...(values.base === undefined ? [] : [resolve(values.base)])];
 const folder = mkdtempSync(join(tmpdir(), 'quorate-aged-'));
 /** For each figure, the samples of each build. */
@@ -47,18 +49,14 @@ function run(mode: Mode, build: string, directory: string): Figures {
   return JSON.parse(execFileSync(process.execPath, args, { encoding: 'utf8' }));
 }
 
-function addSamples(ofBuilds: readonly Figures[]): void {
-  for (const [side, figures] of ofBuilds.entries()) {
-    for (const [figure, value] of Object.entries(figures)) {
+function runEach(mode: Mode): void {
+  for (const [side, build] of shuffled(builds.entries())) {
+    for (const [figure, value] of Object.entries(run(mode, build, String(side)))) {
       const sides = samples.get(figure) ?? [[], []];
       sides[side]?.push(value);
       samples.set(figure, sides);
     }
   }
-}
-
-function runEach(mode: Mode): void {
-  addSamples(builds.map((build, side) => run(mode, build, String(side))));
 }
 
 // The signal also ends the application, whose failure then removes the folder.

@@ -1,42 +1,43 @@
 /**
  * CPU microseconds per operation for the leader, a follower and the load generator, from /proc
  * (Linux). --profile also writes a V8 CPU profile of every process. On a busy machine this is less
- * noisy than rates, though shared caches still affect it. `node dist/bench/cpu.js [--rounds 3]
- * [--only lifecycles] [--profile /tmp/profiles]`
+ * noisy than rates, though shared caches still affect it. `node bench/cpu.ts [--rounds 3]
+ * [--warm-seconds 40] [--only lifecycles] [--profile /tmp/profiles]`
  */
 import { mkdirSync, readdirSync } from 'node:fs';
 import { parseArgs } from 'node:util';
 import { cpuMs } from '../test/support/cpu-time.ts';
-import { Remote } from '../test/support/processes.ts';
+import { packageRoot } from '../test/support/package-root.ts';
 import { number, printTable, progress, series, spread } from '../test/support/report.ts';
+import { WARM_UP_OPTION, warmUp } from '../test/support/turns.ts';
 import type { ClientLoad } from './support/client-load.ts';
 import type { HttpLoad, LoadResult } from './support/http-load.ts';
-import { QuorateProcesses } from './support/quorate.ts';
-import type { Fleet } from './support/worker-fleet.ts';
+import { startLoad } from './support/programs.ts';
+import { KEEP_ALL_TASKS, QuorateProcesses } from './support/quorate.ts';
+import type { Fleet, FleetTiming } from './support/worker-fleet.ts';
 
 const { values } = parseArgs({
   options: {
+    ...WARM_UP_OPTION,
     rounds: { type: 'string', default: '3' },
     seconds: { type: 'string', default: '3' },
     only: { type: 'string', default: '' },
     profile: { type: 'string' },
   },
 });
+const warmSeconds = Number(values['warm-seconds']);
 const rounds = Number(values.rounds);
 const seconds = Number(values.seconds);
 const { profile } = values;
 if (profile !== undefined) mkdirSync(profile, { recursive: true });
 const nodeFlags = profile === undefined ? [] : ['--cpu-prof', `--cpu-prof-dir=${profile}`];
 
-const here = import.meta.dirname;
 const startCluster = (): Promise<QuorateProcesses> =>
-  QuorateProcesses.start({ managers: 3, nodeFlags });
+  QuorateProcesses.start({ managers: 3, flags: KEEP_ALL_TASKS, nodeFlags });
 let quorate = await startCluster();
-const remote = <Request, Reply>(script: string): Remote<Request, Reply> =>
-  new Remote<Request, Reply>(process.execPath, [...nodeFlags, `${here}/support/${script}`]);
-const http = remote<HttpLoad, LoadResult>('http-load.js');
-const client = remote<ClientLoad, LoadResult>('client-load.js');
-const fleet = remote<Fleet, { tasks: number; seconds: number }>('worker-fleet.js');
+const http = startLoad<HttpLoad, LoadResult>('http-load.ts', packageRoot(), nodeFlags);
+const client = startLoad<ClientLoad, LoadResult>('client-load.ts', packageRoot(), nodeFlags);
+const fleet = startLoad<Fleet, FleetTiming>('worker-fleet.ts', packageRoot(), nodeFlags);
 
 interface Load {
   readonly name: string;
@@ -84,8 +85,7 @@ for (const { name, load, run } of loads) {
     quorate = await startCluster();
   }
 
-  progress(`${name}: warming up`);
-  await run('warm');
+  await warmUp([load], warmSeconds, (_, round) => run(`w${round}`));
 
   const samples: { leader: number; follower: number; load: number; rate: number }[] = [];
   for (let round = 0; round < rounds; round += 1) {

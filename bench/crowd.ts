@@ -2,7 +2,7 @@
  * Three managers under a crowd of callers or workers, beside another build. `make bench NAME=crowd`
  * builds that other build. support/crowd/loads.ts describes the loads.
  *
- *   node dist/bench/crowd.js [--base CLONE] [--only flood,callers,fleet] [--rounds 3] [--seconds 15]
+ *   node bench/crowd.ts [--base CLONE] [--only flood,callers,fleet] [--rounds 3] [--seconds 15]
  *     [--callers 1000] [--workers 5000] [--warm-tasks 15000] [--manager-cpu 0.25]
  *
  * The builds take turns, and each trial has a new cluster. The managers run on one core and the
@@ -13,7 +13,9 @@ import { parseArgs } from 'node:util';
 import { packageRoot } from '../test/support/package-root.ts';
 import { Remote } from '../test/support/processes.ts';
 import { number, printTable, progress, ratios, series, spread } from '../test/support/report.ts';
+import { takeTurns } from '../test/support/turns.ts';
 import type { Figures, Trial } from './support/crowd/loads.ts';
+import { findProgram } from './support/programs.ts';
 
 const { values } = parseArgs({
   options: {
@@ -37,8 +39,7 @@ const settings = {
 };
 
 async function runTrial(load: string, root: string): Promise<Figures> {
-  const script = `${import.meta.dirname}/support/crowd/loads.js`;
-  const trial = new Remote<Trial, Figures>(process.execPath, [script]);
+  const trial = new Remote<Trial, Figures>(process.execPath, [findProgram('crowd/loads.ts')]);
   try {
     return await trial.ask({ load, root, ...settings });
   } finally {
@@ -65,14 +66,12 @@ for (const load of values.only.split(',')) {
   if (values.base !== undefined)
     sides.push({ name: 'base', root: resolve(values.base), results: theirs });
 
-  for (let round = 1; round <= rounds; round += 1) {
-    for (const { name, root, results } of sides) {
-      const figures = await runTrial(load, root);
-      results.push(figures);
-      const texts = Object.values(figures).map((value) => number(value ?? Number.NaN));
-      progress(`${load}, ${name}, round ${round}: ${texts.join('  ')}`);
-    }
-    sides.reverse();
+  for (const { side, round } of takeTurns(sides, rounds)) {
+    const { name, root, results } = side;
+    const figures = await runTrial(load, root);
+    results.push(figures);
+    const texts = Object.values(figures).map((value) => number(value ?? Number.NaN));
+    progress(`${load}, ${name}, round ${round}: ${texts.join('  ')}`);
   }
 
   const rows = Object.keys(ours[0] ?? {}).map((figure) => toRow(figure, ours, theirs));

@@ -1,8 +1,9 @@
 /**
  * An application with `startAgent`, beside the same application on BullMQ with one Redis that syncs
- * every write, and beside the build in `--base`. The sides alternate. Memory is that of the
+ * every write, and beside the build in `--base`. The sides take turns. Memory is that of the
  * application and its Redis. BullMQ keeps 2,000 finished jobs, and Quorate all.
- * `node dist/bench/embedded.js [--base CLONE] [--rounds 5] [--seconds 1.5] [--node 26] [--only TEXT]`
+ * `node bench/embedded.ts [--base CLONE] [--rounds 5] [--seconds 1.5] [--node 26] [--only TEXT]
+ * [--warm-seconds 40]`
  * `--only` runs just the loads whose names contain the text, and records no result.
  */
 import { join, resolve } from 'node:path';
@@ -20,10 +21,12 @@ import {
   spread,
   writeResult,
 } from '../test/support/report.ts';
+import { takeTurns, WARM_UP_OPTION, warmUp } from '../test/support/turns.ts';
 import { startRedis } from './support/redis.ts';
 
 const { values } = parseArgs({
   options: {
+    ...WARM_UP_OPTION,
     rounds: { type: 'string', default: '5' },
     seconds: { type: 'string', default: '1.5' },
     base: { type: 'string' },
@@ -31,6 +34,7 @@ const { values } = parseArgs({
     only: { type: 'string', default: '' },
   },
 });
+const warmSeconds = Number(values['warm-seconds']);
 const [rounds, seconds] = [Number(values.rounds), Number(values.seconds)];
 const isComplete = values.only === '';
 
@@ -94,22 +98,26 @@ async function measureMemory(figure: string, restMs: number): Promise<void> {
 }
 
 try {
-  for (let round = 0; round < (isComplete ? rounds : 1); round++)
-    for (const [side, build] of BUILDS.entries()) running.push(await startApplication(build, side));
+  for (const {
+    side: [side, build],
+  } of takeTurns([...BUILDS.entries()], isComplete ? rounds : 1))
+    running.push(await startApplication(build, side));
   if (isComplete) await measureMemory('memory at rest, MiB', REST_MS);
   await Promise.all(running.splice(BUILDS.length).map(({ stop }) => stop()));
 
+  await warmUp(running, warmSeconds, ({ remote }) =>
+    remote.ask({ call: 'run', callers: 64, seconds }),
+  );
   for (const [figure, load] of Object.entries(LOADS)) {
     if (!figure.includes(values.only)) continue;
     progress(figure);
-    // Round 0 warms up.
-    for (let round = 0; round <= rounds; round++)
-      for (const { side, remote } of running) {
-        const value = await remote.ask({ ...load, seconds });
-        if (round > 0) record(figure, side, value);
-        // Lets it write its state before the next side is measured.
-        await setTimeout(load.callers > 1 ? 500 : 100);
-      }
+    for (const { side: application, round } of takeTurns(running, rounds, 1)) {
+      const { side, remote } = application;
+      const value = await remote.ask({ ...load, seconds });
+      if (round > 0) record(figure, side, value);
+      // Lets it write its state before the next side is measured.
+      await setTimeout(load.callers > 1 ? 500 : 100);
+    }
   }
   if (isComplete) await measureMemory('memory after these loads, MiB', REST_AFTER_LOAD_MS);
 } finally {
@@ -128,4 +136,4 @@ printTable(
   ['', 'Quorate', 'over BullMQ with its Redis', 'over base'],
   rows.map(({ figure, ...row }) => [figure, ...Object.values(row).map(spread)]),
 );
-if (isComplete) writeResult('embedded', { rounds, seconds, rows });
+if (isComplete) writeResult('embedded', { rounds, warmSeconds, seconds, rows });

@@ -1,10 +1,8 @@
 /**
  * SIGKILL the leader: how long until a client that knows every address gets its next write
  * acknowledged. Against etcd (gateway) under the same probe pattern.
- * `node dist/bench/failover.js [--kills 20] [--base CLONE]`, where CLONE holds another build.
+ * `node bench/failover.ts [--kills 20] [--base CLONE]`, where CLONE holds another build.
  */
-import { resolve } from 'node:path';
-import { pathToFileURL } from 'node:url';
 import { parseArgs } from 'node:util';
 import { request } from 'undici';
 import { packageRoot } from '../test/support/package-root.ts';
@@ -18,7 +16,10 @@ import {
   spread,
   writeResult,
 } from '../test/support/report.ts';
+import { takeTurns } from '../test/support/turns.ts';
 import { EtcdProcesses } from './support/etcd.ts';
+import { importPackage } from './support/package.ts';
+import { QuorateProcesses } from './support/quorate.ts';
 
 const { values } = parseArgs({
   options: { kills: { type: 'string', default: '20' }, base: { type: 'string' } },
@@ -41,14 +42,8 @@ async function gap(kill: () => Promise<unknown>, write: () => Promise<void>): Pr
 
 /** Starts managers and a client of the build in `root`. */
 async function startBuild(root: string) {
-  const load = (path: string) => import(pathToFileURL(resolve(root, 'dist', path)).href);
-  const { QuorateProcesses }: typeof import('./support/quorate.ts') = await load(
-    'bench/support/quorate.js',
-  );
-  const { QuorateClient }: typeof import('../src/client/index.ts') =
-    await load('src/client/index.js');
-
-  const cluster = await QuorateProcesses.start({ managers: 3 });
+  const { QuorateClient } = await importPackage(root, 'client');
+  const cluster = await QuorateProcesses.start({ root, managers: 3 });
   const client = new QuorateClient({ managers: [...cluster.addresses], requestTimeout: 30_000 });
   const submit = async (): Promise<void> => {
     await client.submit({ run: { type: 'handler', name: 'nobody', input: null } });
@@ -104,20 +99,25 @@ const put = async (): Promise<void> => {
   }
 };
 
+async function measureEtcd(cluster: EtcdProcesses): Promise<number> {
+  const first = await cluster.leader();
+  for (let warm = 0; warm < 20; warm += 1) await put();
+  const ms = await gap(() => cluster.kill(first.at), put);
+
+  cluster.restart(first.at);
+  await cluster.leader();
+  await pause(1000);
+  return ms;
+}
+
+const sides = [{ name: 'Quorate', measure: quorate.measure, samples: ours }];
+if (base !== null) sides.push({ name: 'base', measure: base.measure, samples: before });
+if (etcd !== null) sides.push({ name: 'etcd', measure: () => measureEtcd(etcd), samples: theirs });
+
 try {
-  for (let round = 0; round < kills; round += 1) {
-    progress(`failover ${round + 1}/${kills}: quorate`);
-    ours.push(await quorate.measure());
-    if (base !== null) before.push(await base.measure());
-    if (etcd !== null) {
-      progress(`failover ${round + 1}/${kills}: etcd`);
-      const first = await etcd.leader();
-      for (let warm = 0; warm < 20; warm += 1) await put();
-      theirs.push(await gap(() => etcd.kill(first.at), put));
-      etcd.restart(first.at);
-      await etcd.leader();
-      await pause(1000);
-    }
+  for (const { side, round } of takeTurns(sides, kills)) {
+    progress(`failover ${round}/${kills}: ${side.name}`);
+    side.samples.push(await side.measure());
   }
 } finally {
   progress('');

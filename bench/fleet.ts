@@ -1,7 +1,7 @@
 /**
  * Thousands of workers at three managers: idle ones, ones that work through a million no-op tasks
  * while the leader is killed, and how long all are away after a leader's death. `node
- * dist/bench/fleet.js [--idle 10000] [--workers 5000] [--slots 10] [--tasks 1000000] [--only
+ * bench/fleet.ts [--idle 10000] [--workers 5000] [--slots 10] [--tasks 1000000] [--only
  * idle,deaths,silence,tasks,tls,machines] [--manager-cpu 0.25]`. `--manager-cpu` holds each
  * manager to that share of a core. The run fails on an unwanted election, a lost node or a failed task.
  * If nodes were lost after the workers' own process had stalled, the run reports that stall instead.

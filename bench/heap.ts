@@ -1,10 +1,9 @@
 /**
  * The memory of a pending task, beside another build, and what the state limit charges for it. Each
  * figure comes from a process of its own, and includes buffers. It fails if a goal is missed.
- * `node dist/bench/heap.js [--base BUILT_CLONE] [--tasks 1000000] [--cases plain,grouped]`
+ * `node bench/heap.ts [--base BUILT_CLONE] [--tasks 1000000] [--cases plain,grouped]`
  */
 import { execFileSync } from 'node:child_process';
-import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
 import { parsePackKey } from '../src/cluster/codec/records.ts';
 import type { SpecRequest } from '../src/cluster/commands/tasks/spec.ts';
@@ -13,6 +12,7 @@ import { revision, taskId } from '../src/model/ids.ts';
 import { getNewestVersion, VERSIONS } from '../src/model/versions.ts';
 import { liveRecords } from '../test/support/cluster/live-records.ts';
 import { importFromBuild } from '../test/support/other-build.ts';
+import { packageRoot } from '../test/support/package-root.ts';
 
 /** The most that a task may take, as a multiple of the other build's figure. */
 const MAX_RATIO = 1.1;
@@ -194,7 +194,7 @@ async function measure(
 
 function measureInChild(root: string, name: string): Figures {
   const flags = ['--build', root, '--tasks', values.tasks, '--cases', name];
-  const file = fileURLToPath(import.meta.url);
+  const file = import.meta.filename;
   const output = execFileSync(process.execPath, [
     '--expose-gc',
     '--max-old-space-size=4096',
@@ -205,7 +205,7 @@ function measureInChild(root: string, name: string): Figures {
 }
 
 function compare(name: string) {
-  const own = measureInChild(fileURLToPath(new URL('../..', import.meta.url)), name);
+  const own = measureInChild(packageRoot(), name);
   const base = values.base === undefined ? null : measureInChild(values.base, name);
   for (const moment of ['submitted', 'restored'] as const) {
     const ratio = base === null ? 0 : own[moment] / base[moment];

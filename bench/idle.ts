@@ -1,7 +1,7 @@
 /**
  * The CPU time of clusters at rest: an agent, one manager with one worker, and three managers with two
  * workers. Beside them run another build, and Nomad if it is installed. All are measured at once.
- * `node dist/bench/idle.js [--base CLONE] [--warm 60] [--seconds 75]`
+ * `node bench/idle.ts [--base CLONE] [--warm 60] [--seconds 75]`
  */
 import { join, resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -18,7 +18,8 @@ import {
 } from '../test/support/processes.ts';
 import { number, printTable, progress, writeResult } from '../test/support/report.ts';
 import { startNomad } from './support/nomad.ts';
-import { script } from './support/sides.ts';
+import { findCommand } from './support/package.ts';
+import { QuorateProcesses } from './support/quorate.ts';
 
 const { values } = parseArgs({
   options: {
@@ -46,9 +47,8 @@ interface System {
 
 /** Runs the `quorate` command of a build. Resolves when its node is ready. */
 async function startNode(root: string, args: readonly string[]): Promise<Started> {
-  const command = join(root, 'dist', 'bin', 'quorate.js');
   const started = start(process.execPath, [
-    command,
+    findCommand(root),
     ...args,
     '--data-dir',
     join(temporary('idle'), 'data'),
@@ -65,11 +65,9 @@ async function startAgent(): Promise<System> {
   return { name: 'this build, as an agent', size: SIZES[0], pids, stop: () => end(agent) };
 }
 
-/** Each build starts its own managers, because their flags may differ. */
 async function startBuild(name: string, root: string, size: Size): Promise<System> {
-  const launcher: typeof import('./support/quorate.ts') = await import(script(root, 'quorate.js'));
   const { managers } = size;
-  const quorate = await launcher.QuorateProcesses.start({ managers, hasDefaultLimits: true });
+  const quorate = await QuorateProcesses.start({ root, managers, hasDefaultLimits: true });
   const workers: Started[] = [];
   const addresses = quorate.addresses.join(',');
   while (workers.length < size.workers)

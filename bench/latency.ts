@@ -1,15 +1,12 @@
 /**
  * From submit to the start of the handler with 50 connected workers, for one caller with pauses and
  * for 300 tasks a second. Compared with BullMQ with the same workers and concurrency. Windows are
- * interleaved, start on an idle machine, and alternate their order each round. The warm-up rounds
- * have a table of their own: by default they are the cluster's first minute.
- * `node dist/bench/latency.js [--rounds 12] [--warm 4] [--seconds 3] [--base CLONE]`
+ * shuffled, and start on an idle machine. bench/payloads.ts has the same figure for new managers.
+ * `node bench/latency.ts [--rounds 12] [--warm 1] [--warm-seconds 40] [--seconds 3] [--base CLONE]`
  * With `--base`, the managers, workers and client of that build take their turns too.
  */
-import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { packageRoot } from '../test/support/package-root.ts';
-import { Remote } from '../test/support/processes.ts';
 import {
   printTable,
   progress,
@@ -20,19 +17,24 @@ import {
   writeResult,
 } from '../test/support/report.ts';
 import { atRest } from '../test/support/stolen.ts';
+import { shuffled, WARM_UP_OPTION, warmUp } from '../test/support/turns.ts';
 import type { Arrivals, Pickup } from './support/latency.ts';
 import type { PickupLoad } from './support/latency-load.ts';
 import { peer } from './support/peers.ts';
+import { startLoad } from './support/programs.ts';
+import { QuorateProcesses } from './support/quorate.ts';
 import { startRedis } from './support/redis.ts';
 
 const { values } = parseArgs({
   options: {
+    ...WARM_UP_OPTION,
     rounds: { type: 'string', default: '12' },
-    warm: { type: 'string', default: '4' },
+    warm: { type: 'string', default: '1' },
     seconds: { type: 'string', default: '3' },
     base: { type: 'string' },
   },
 });
+const warmSeconds = Number(values['warm-seconds']);
 const rounds = Number(values.rounds);
 const warm = Number(values.warm);
 const seconds = Number(values.seconds);
@@ -46,10 +48,8 @@ interface System {
 type Times = { readonly p50Ms: Series; readonly p99Ms: Series };
 
 async function startBuild(name: System['name'], root: string) {
-  const support = resolve(root, 'dist/bench/support');
-  const launcher: typeof import('./support/quorate.ts') = await import(`${support}/quorate.js`);
-  const quorate = await launcher.QuorateProcesses.start({ managers: 3 });
-  const load = new Remote<PickupLoad, Pickup>(process.execPath, [`${support}/latency-load.js`]);
+  const quorate = await QuorateProcesses.start({ root, managers: 3 });
+  const load = startLoad<PickupLoad, Pickup>('latency-load.ts', root);
 
   return {
     name,
@@ -77,21 +77,23 @@ else
       theirs.ask({ ...arrivals, ...fleet, type: 'pickup', queue: 'pickup', port: redis.port }),
   });
 
-const createWindows = () => ({
+const seen = {
   paused: { quorate: [] as Pickup[], base: [] as Pickup[], bullmq: [] as Pickup[] },
   steady: { quorate: [] as Pickup[], base: [] as Pickup[], bullmq: [] as Pickup[] },
-});
-const [whileCold, whileWarm] = [createWindows(), createWindows()];
+};
 try {
+  await warmUp(systems, warmSeconds, ({ run }, round) =>
+    run({ pattern: 'steady', seconds, tag: `warm${round}` }),
+  );
   for (let round = 1 - warm; round <= rounds; round += 1)
     for (const pattern of ['paused', 'steady'] as const)
-      for (const { name, run } of round % 2 === 0 ? systems : systems.toReversed()) {
+      for (const { name, run } of shuffled(systems)) {
         progress(
           `pickup, ${round > 0 ? `round ${round}/${rounds}` : `warming up ${round + warm}/${warm}`}, ${PATTERNS[pattern]}: ${name}`,
         );
         await atRest();
         const window = await run({ pattern, seconds, tag: `${pattern}${round + warm}` });
-        (round > 0 ? whileWarm : whileCold)[pattern][name].push(window);
+        if (round > 0) seen[pattern][name].push(window);
       }
 } finally {
   progress('');
@@ -104,55 +106,43 @@ const times = (windows: readonly Pickup[]): Times => ({
   p99Ms: series(windows.map(({ p99Ms }) => p99Ms)),
 });
 
-/** Prints a table, and returns its figures. */
-function report(seen: ReturnType<typeof createWindows>, windows: string): object {
-  const results = Object.fromEntries(
-    (['paused', 'steady'] as const).map((pattern) => {
-      const quorate = times(seen[pattern].quorate);
-      const findTimes = (name: System['name']): Times | null =>
-        seen[pattern][name].length === 0 ? null : times(seen[pattern][name]);
-      const over = (other: Times | null) => ({
-        p50Ms: other && ratios(quorate.p50Ms.samples, other.p50Ms.samples),
-        p99Ms: other && ratios(quorate.p99Ms.samples, other.p99Ms.samples),
-      });
+const results = Object.fromEntries(
+  (['paused', 'steady'] as const).map((pattern) => {
+    const quorate = times(seen[pattern].quorate);
+    const findTimes = (name: System['name']): Times | null =>
+      seen[pattern][name].length === 0 ? null : times(seen[pattern][name]);
+    const over = (other: Times | null) => ({
+      p50Ms: other && ratios(quorate.p50Ms.samples, other.p50Ms.samples),
+      p99Ms: other && ratios(quorate.p99Ms.samples, other.p99Ms.samples),
+    });
 
-      const [bullmq, base] = [findTimes('bullmq'), findTimes('base')];
-      return [
-        PATTERNS[pattern],
-        { quorate, bullmq, ratio: over(bullmq), base, baseRatio: over(base) },
-      ];
-    }),
-  );
-  printTable(
-    `Milliseconds from submit to the start of the handler, median (lowest .. highest) of ${windows}; a ratio below 1 favours Quorate`,
-    [
-      '50 workers connected',
-      '',
-      'Quorate',
-      'BullMQ, one Redis, fsync always',
-      'Quorate / BullMQ',
-      'over the base build',
-    ],
-    Object.entries(results).flatMap(([name, { quorate, bullmq, ratio, baseRatio }]) =>
-      (['p50Ms', 'p99Ms'] as const).map((what) => [
-        name,
-        what === 'p50Ms' ? 'median' : '99th percentile',
-        spread(quorate[what]),
-        bullmq === null ? 'not installed' : spread(bullmq[what]),
-        ratio[what] === null ? '' : spread(ratio[what]),
-        baseRatio[what] === null ? '' : spread(baseRatio[what]),
-      ]),
-    ),
-  );
-  return results;
-}
-
-const cold =
-  warm === 0
-    ? null
-    : report(whileCold, `the first ${warm} interleaved windows of ${seconds} s of a new cluster`);
-const results = report(
-  whileWarm,
-  `${rounds} interleaved windows of ${seconds} s after ${warm} warm-up windows`,
+    const [bullmq, base] = [findTimes('bullmq'), findTimes('base')];
+    return [
+      PATTERNS[pattern],
+      { quorate, bullmq, ratio: over(bullmq), base, baseRatio: over(base) },
+    ];
+  }),
 );
-writeResult('latency', { rounds, warm, seconds, ...fleet, results, cold });
+
+printTable(
+  `Milliseconds from submit to the start of the handler, median (lowest .. highest) of ${rounds} shuffled windows of ${seconds} s; a ratio below 1 favours Quorate`,
+  [
+    '50 workers connected',
+    '',
+    'Quorate',
+    'BullMQ, one Redis, fsync always',
+    'Quorate / BullMQ',
+    'over the base build',
+  ],
+  Object.entries(results).flatMap(([name, { quorate, bullmq, ratio, baseRatio }]) =>
+    (['p50Ms', 'p99Ms'] as const).map((what) => [
+      name,
+      what === 'p50Ms' ? 'median' : '99th percentile',
+      spread(quorate[what]),
+      bullmq === null ? 'not installed' : spread(bullmq[what]),
+      ratio[what] === null ? '' : spread(ratio[what]),
+      baseRatio[what] === null ? '' : spread(baseRatio[what]),
+    ]),
+  ),
+);
+writeResult('latency', { rounds, warm, warmSeconds, seconds, ...fleet, results });

@@ -4,14 +4,12 @@
  * on one Redis and on a Redis with two replicas. Rounds are interleaved and start on an idle machine.
  * Each scenario starts its own servers.
  *
- *   node dist/bench/lifecycle.js [--rounds 7] [--warm 5] [--tasks 60000] [--base CLONE]
- *                                [--only PART_OF_A_NAME]... [--no-peers]
+ *   node bench/lifecycle.ts [--rounds 7] [--warm 1] [--tasks 60000] [--base CLONE]
+ *                           [--warm-seconds 40] [--only PART_OF_A_NAME]... [--no-peers]
  */
 import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
-import { DEFAULT_LIMITS } from '../src/manager/shared/config.ts';
 import { packageRoot } from '../test/support/package-root.ts';
-import { Remote } from '../test/support/processes.ts';
 import {
   printTable,
   progress,
@@ -22,37 +20,29 @@ import {
   writeResult,
 } from '../test/support/report.ts';
 import { atRest } from '../test/support/stolen.ts';
+import { shuffled, WARM_UP_OPTION, warmUp } from '../test/support/turns.ts';
 import { peer, peersInstalled } from './support/peers.ts';
+import { startLoad } from './support/programs.ts';
+import { KEEP_ALL_TASKS, QuorateProcesses } from './support/quorate.ts';
 import { type Redis, startRedis, startReplicatedRedis } from './support/redis.ts';
-import { script } from './support/sides.ts';
 import type { Fleet, FleetTiming } from './support/worker-fleet.ts';
 
 const { values } = parseArgs({
   options: {
+    ...WARM_UP_OPTION,
     rounds: { type: 'string', default: '7' },
-    warm: { type: 'string', default: '5' },
+    warm: { type: 'string', default: '1' },
     tasks: { type: 'string', default: '60000' },
     only: { type: 'string', multiple: true },
     base: { type: 'string' },
     'no-peers': { type: 'boolean', default: false },
   },
 });
+const warmSeconds = Number(values['warm-seconds']);
 
 const rounds = Number(values.rounds);
-/**
- * Unmeasured warm-up rounds. V8 keeps optimizing our code for about 300,000 lifecycles, while most
- * of BullMQ's work runs in C.
- */
 const warm = Number(values.warm);
 const tasks = Number(values.tasks);
-// A round ends when the cluster counts its tasks as succeeded, and it counts only those that it has
-// not purged.
-if ((rounds + warm) * tasks > DEFAULT_LIMITS.maxFinishedTasks) {
-  process.stderr.write(
-    `error: ${rounds + warm} rounds of ${tasks} tasks exceed the ${DEFAULT_LIMITS.maxFinishedTasks} finished tasks that a cluster keeps: use fewer\n`,
-  );
-  process.exit(2);
-}
 /** BullMQ is slower, so it gets fewer jobs to keep the windows similar in length. */
 const peerTasks = Math.ceil(tasks / 3);
 
@@ -111,12 +101,8 @@ const toLoad = ({ peerTasks: _, ...scenario }: Scenario) => ({
 
 /** The managers, client and workers are those of the build in `root`. */
 async function startQuorate(root: string, scenario: Scenario): Promise<Side> {
-  const launcher: typeof import('./support/quorate.ts') = await import(script(root, 'quorate.js'));
-  const quorate = await launcher.QuorateProcesses.start({ managers: 3 });
-  const fleet = new Remote<Fleet, FleetTiming>(process.execPath, [
-    script(packageRoot(), 'worker-fleet.js'),
-    root,
-  ]);
+  const quorate = await QuorateProcesses.start({ root, managers: 3, flags: KEEP_ALL_TASKS });
+  const fleet = startLoad<Fleet, FleetTiming>('worker-fleet.ts', root);
   return {
     async run(tag) {
       const took = await fleet.ask({ ...toLoad(scenario), managers: quorate.addresses, tag });
@@ -168,10 +154,11 @@ async function compare(name: string, scenario: Scenario): Promise<Row> {
       add('bullmq', await startBullmq(startRedis, scenario));
       add('replicated', await startBullmq(startReplicatedRedis, scenario));
     }
+
+    await warmUp(sides, warmSeconds, ([, side], round) => side.run(`w${round}`));
     for (let round = 1 - warm; round <= rounds; round += 1) {
       const at = round > 0 ? `round ${round}/${rounds}` : `warming up ${round + warm}/${warm}`;
-      // The order alternates, so that no side always follows the same one.
-      for (const [sideName, side] of round % 2 === 0 ? sides : sides.toReversed()) {
+      for (const [sideName, side] of shuffled(sides)) {
         progress(`lifecycle ${name}, ${at}: ${sideName}`);
         await atRest();
         const rate = await side.run(`r${round + warm}`);
@@ -230,4 +217,4 @@ printTable(
 );
 // A run of some rows must not replace the published results of all.
 if (values.only === undefined && !values['no-peers'])
-  writeResult('lifecycle', { rounds, warm, tasks, peerTasks, results });
+  writeResult('lifecycle', { rounds, warm, warmSeconds, tasks, peerTasks, results });

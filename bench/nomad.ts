@@ -1,11 +1,12 @@
 /**
  * Short programs a second, from the submit to the recorded end, beside Nomad's `raw_exec` batch jobs.
- * Each side has three servers, and two nodes with the same number of slots. The sides alternate.
- * `node dist/bench/nomad.js [--rounds 5] [--warm 1] [--programs 100] [--slots 16]`
+ * Each side has three servers, and two nodes with the same number of slots. The sides take turns.
+ * `node bench/nomad.ts [--rounds 5] [--warm 1] [--warm-seconds 40] [--programs 100] [--slots 16]`
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { request } from 'undici';
+import { packageRoot } from '../test/support/package-root.ts';
 import {
   printTable,
   progress,
@@ -15,19 +16,24 @@ import {
   writeResult,
 } from '../test/support/report.ts';
 import { atRest } from '../test/support/stolen.ts';
+import { takeTurns, WARM_UP_OPTION, warmUp } from '../test/support/turns.ts';
 import { SLOT_MHZ, startNomad } from './support/nomad.ts';
+import { importPackage } from './support/package.ts';
 import { getJson, QuorateProcesses } from './support/quorate.ts';
 
 const { values } = parseArgs({
   options: {
+    ...WARM_UP_OPTION,
     rounds: { type: 'string', default: '5' },
     warm: { type: 'string', default: '1' },
     programs: { type: 'string', default: '100' },
     slots: { type: 'string', default: '16' },
   },
 });
+const warmSeconds = Number(values['warm-seconds']);
 const programs = Number(values.programs);
 const PROGRAM = '/bin/true';
+const SIDES = ['quorate', 'nomad'] as const;
 const POLL_MS = 100;
 const TIMEOUT_MS = 300_000;
 
@@ -37,7 +43,8 @@ if (nomad === null) {
   process.exit(2);
 }
 const quorate = await QuorateProcesses.start({ managers: 3 });
-const { client } = quorate.local;
+const { QuorateClient } = await importPackage(packageRoot(), 'client');
+const client = new QuorateClient({ managers: quorate.addresses });
 
 async function post(path: string, body: object): Promise<void> {
   const url = `${nomad?.address}/v1/${path}`;
@@ -117,17 +124,20 @@ try {
     await quorate.local.startWorker(node, ['--slots', values.slots]).ready;
 
   let window = 0;
+  await warmUp(SIDES, warmSeconds, async (side) =>
+    SHAPES['a job for each program']?.[side](`window${++window}x`),
+  );
+
   const rows = [];
   for (const [shape, sides] of Object.entries(SHAPES)) {
     const rates = { quorate: [] as number[], nomad: [] as number[] };
-    for (let round = 1 - Number(values.warm); round <= Number(values.rounds); round++)
-      for (const side of ['quorate', 'nomad'] as const) {
-        progress(`${shape}, round ${round}/${values.rounds}: ${side}`);
-        await atRest();
-        const startedAt = performance.now();
-        await sides[side](`window${++window}x`);
-        if (round > 0) rates[side].push((1000 * programs) / (performance.now() - startedAt));
-      }
+    for (const { side, round } of takeTurns(SIDES, Number(values.rounds), Number(values.warm))) {
+      progress(`${shape}, round ${round}/${values.rounds}: ${side}`);
+      await atRest();
+      const startedAt = performance.now();
+      await sides[side](`window${++window}x`);
+      if (round > 0) rates[side].push((1000 * programs) / (performance.now() - startedAt));
+    }
     const ratio = ratios(rates.quorate, rates.nomad);
     rows.push({ shape, quorate: series(rates.quorate), nomad: series(rates.nomad), ratio });
   }
@@ -138,7 +148,7 @@ try {
     ['shape', 'Quorate', 'Nomad', 'ratio'],
     rows.map((row) => [row.shape, ...[row.quorate, row.nomad, row.ratio].map(spread)]),
   );
-  writeResult('nomad', { ...values, rows });
+  writeResult('nomad', { ...values, warmSeconds, rows });
 } finally {
-  await Promise.all([quorate.stop(), nomad.stop()]);
+  await Promise.all([client.close(), quorate.stop(), nomad.stop()]);
 }

@@ -2,7 +2,7 @@
  * A backlog of large inputs on three managers: the peak of their anonymous resident memory while it
  * grows, a follower catches up, a backup is made and all restart. Then some inputs are read back.
  * Exits with 1 if a manager takes more than 512 MiB.
- * `node dist/bench/payload-backlog.js [--gib 5] [--input-kib 16]`
+ * `node bench/payload-backlog.ts [--gib 5] [--input-kib 16]`
  */
 import { parseArgs } from 'node:util';
 import { request } from 'undici';

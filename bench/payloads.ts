@@ -1,11 +1,14 @@
 /**
- * Real inputs on three managers and on one, with and without TLS, against BullMQ: tasks a second by
- * the size of their input, `client.run`, the leader's CPU (beside that of the build in `--base`),
- * bytes written to disk, and submit to start on new managers. Windows are interleaved and start on
- * an idle machine. `node dist/bench/payloads.js [--rounds 5] [--warm 1] [--seconds 2] [--only
- * TEXT,TEXT] [--managers 3,1] [--no-tls] [--slow-syncs] [--base CLONE] [--profile FOLDER]`
- * With `--no-peers`, every row is compared with the build in `--base` instead of BullMQ.
- * With `--rabbitmq`, the rates are compared with those of three nodes of RabbitMQ instead.
+ * Real inputs on three managers and on one, with and without TLS, beside BullMQ and the build in
+ * `--base`: tasks a second by the kind of their input, `client.run`, the CPU time of all processes
+ * and of the leader, and the bytes written to disk. The first row has new processes, and the others
+ * have warm ones. Windows are shuffled, and start on an idle machine.
+ *
+ *   node bench/payloads.ts [--rounds 5] [--warm 1] [--warm-seconds 40] [--seconds 2] [--managers 3,1]
+ *                          [--only TEXT,TEXT] [--no-tls] [--slow-syncs] [--base CLONE]
+ *                          [--no-peers | --rabbitmq] [--profile FOLDER]
+ *
+ * With `--rabbitmq`, three nodes of RabbitMQ take the place of BullMQ.
  */
 import { readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
@@ -13,7 +16,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { cpuMs } from '../test/support/cpu-time.ts';
 import { packageRoot } from '../test/support/package-root.ts';
-import { Remote } from '../test/support/processes.ts';
+import type { Remote } from '../test/support/processes.ts';
 import {
   printTable,
   progress,
@@ -23,16 +26,19 @@ import {
   writeResult,
 } from '../test/support/report.ts';
 import { atRest } from '../test/support/stolen.ts';
+import { takeTurns, WARM_UP_OPTION, warmUp } from '../test/support/turns.ts';
 import type { Pickup } from './support/latency.ts';
 import type { Completed, PayloadWindow } from './support/payload.ts';
 import { peer, peersInstalled } from './support/peers.ts';
+import { startLoad } from './support/programs.ts';
+import { KEEP_ALL_TASKS, QuorateProcesses } from './support/quorate.ts';
 import { startRabbitMq } from './support/rabbitmq.ts';
 import { startRedis } from './support/redis.ts';
-import { script } from './support/sides.ts';
 import { delaySyncs } from './support/sync-delay.ts';
 
 const { values } = parseArgs({
   options: {
+    ...WARM_UP_OPTION,
     rounds: { type: 'string', default: '5' },
     warm: { type: 'string', default: '1' },
     seconds: { type: 'string', default: '2' },
@@ -46,6 +52,7 @@ const { values } = parseArgs({
     profile: { type: 'string' },
   },
 });
+const warmSeconds = Number(values['warm-seconds']);
 
 const rounds = Number(values.rounds);
 const warm = Number(values.warm);
@@ -62,40 +69,57 @@ const SYNC_DELAY_MS = 2;
 /** A manager writes its state at the latest after this time. */
 const STATE_WRITE_MS = 1500;
 const PICKUP = "submit to start in the managers' first minute, ms";
-/** The only window that the other build runs beside the peer. */
-const BASE_ROW = 'tasks/s, 128 KiB';
-/** Small tasks come first: V8 compiles after a number of calls, which large ones take long to reach. */
+/** Each row is named by its unit and its key, as in `tasks/s, 2 KiB`. */
 const WINDOWS: Record<string, Omit<PayloadWindow, 'seconds' | 'tag'>> = {
-  'run/s, 64 callers': { type: 'run', inputBytes: 128, callers: 64 },
-  'run/s, one caller': { type: 'run', inputBytes: 128, callers: 1 },
-  'tasks/s, 2 KiB': { type: 'lifecycle', inputBytes: 2 * KIB, callers: 32 },
-  'tasks/s, 16 KiB': { type: 'lifecycle', inputBytes: 16 * KIB, callers: 32 },
-  'tasks/s, 128 KiB': { type: 'lifecycle', inputBytes: 128 * KIB, callers: 32 },
+  '64 callers': { call: 'run', input: 128, callers: 64 },
+  'one caller': { call: 'run', input: 128, callers: 1 },
+  'arrays of 100': { call: 'submitMany', input: 128, callers: 4 },
+  'tiny inputs': { call: 'submit', input: 128, callers: 32 },
+  '2 KiB': { call: 'submit', input: 2 * KIB, callers: 32 },
+  '16 KiB': { call: 'submit', input: 16 * KIB, callers: 32 },
+  '128 KiB': { call: 'submit', input: 128 * KIB, callers: 32 },
+  '1536 floats': { call: 'submit', input: 'floats', callers: 32 },
 };
+const toRateRow = (load: string): string =>
+  `${WINDOWS[load]?.call === 'run' ? 'run' : 'tasks'}/s, ${load}`;
+
+/** A process with workers and callers. */
+interface Load<Reply> {
+  readonly pid: number;
+  ask(window: object): Promise<Reply>;
+  end(): Promise<void>;
+}
+
+const toLoad = <Reply>(
+  remote: Remote<object, Reply>,
+  toRequest: (window: object) => object,
+): Load<Reply> => ({
+  pid: remote.started.child.pid as number,
+  ask: (window) => remote.ask(toRequest(window)),
+  end: () => remote.end(),
+});
 
 interface System {
   readonly name: string;
+  /** The processes of the servers. */
+  readonly pids: readonly number[];
   /** The process of the leader; null for the peer. */
   findLeader(): Promise<number | null>;
-  /** Starts a process with workers and callers. */
-  load<Reply>(kind: 'payload' | 'latency'): {
-    ask(window: object): Promise<Reply>;
-    end(): Promise<void>;
-  };
+  load<Reply>(kind: 'payload' | 'latency'): Load<Reply>;
   stop(): Promise<void>;
 }
 
 const nameOf = (managers: number, variant: '' | 'TLS' | 'base' = ''): string =>
   `${variant || 'Quorate'} with ${managers}`;
 
-/** Each build starts its own managers and load, because their flags and protocols may differ. */
 async function startQuorate(managers: number, variant: '' | 'TLS' | 'base'): Promise<System> {
   const root = variant === 'base' ? resolve(values.base as string) : packageRoot();
-  const build: typeof import('./support/quorate.ts') = await import(script(root, 'quorate.js'));
   const isProfiled = values.profile !== undefined && variant === '';
   const nodeFlags = isProfiled ? ['--cpu-prof', `--cpu-prof-dir=${values.profile}`] : [];
-  const cluster = await build.QuorateProcesses.start({
+  const cluster = await QuorateProcesses.start({
+    root,
     managers,
+    flags: KEEP_ALL_TASKS,
     nodeFlags,
     tls: variant === 'TLS',
   });
@@ -103,16 +127,13 @@ async function startQuorate(managers: number, variant: '' | 'TLS' | 'base'): Pro
   return {
     name: nameOf(managers, variant),
     findLeader: async () => cluster.pid((await cluster.leader()).id),
-    load<Reply>(kind: string) {
-      const file = kind === 'payload' ? 'payload-load.js' : 'latency-load.js';
-      const args = [...nodeFlags, script(root, file)];
-      const remote = new Remote<object, Reply>(process.execPath, args);
-      return {
-        ask: (window) =>
-          remote.ask({ ...window, managers: cluster.addresses, token: cluster.token }),
-        end: () => remote.end(),
-      };
-    },
+    pids: cluster.addresses.map((_, at) => cluster.pid(at + 1)),
+    load: <Reply>(kind: string) =>
+      toLoad(startLoad<object, Reply>(`${kind}-load.ts`, root, nodeFlags), (window) => ({
+        ...window,
+        managers: cluster.addresses,
+        token: cluster.token,
+      })),
     stop: () => cluster.stop(),
   };
 }
@@ -125,12 +146,15 @@ async function startBullMq(): Promise<System | null> {
     const remote = peer<object, Reply>('bullmq.mjs') as Remote<object, Reply>;
     const request = (window: object) =>
       kind === 'payload' ? { type: 'payloads', window } : { type: 'pickup', ...window };
-    return {
-      ask: (window: object) => remote.ask({ ...request(window), queue: kind, port: redis.port }),
-      end: () => remote.end(),
-    };
+    return toLoad(remote, (window) => ({ ...request(window), queue: kind, port: redis.port }));
   };
-  return { name: peerName, findLeader: async () => null, load, stop: redis.stop };
+  return {
+    name: peerName,
+    pids: [redis.pid],
+    findLeader: async () => null,
+    load,
+    stop: redis.stop,
+  };
 }
 
 async function startQuorumQueues(): Promise<System | null> {
@@ -139,23 +163,23 @@ async function startQuorumQueues(): Promise<System | null> {
 
   const load = <Reply>() => {
     const remote = peer<object, Reply>('rabbitmq.mjs') as Remote<object, Reply>;
-    return {
-      ask: (window: object) => remote.ask({ ...window, ports: cluster.ports }),
-      end: () => remote.end(),
-    };
+    return toLoad(remote, (window) => ({ ...window, ports: cluster.ports }));
   };
-  return { name: peerName, findLeader: async () => null, load, stop: cluster.stop };
+  return {
+    name: peerName,
+    pids: cluster.pids,
+    findLeader: async () => null,
+    load,
+    stop: cluster.stop,
+  };
 }
-
-const isOnlyForCosts = ({ name }: System): boolean => hasPeers && name.startsWith('base');
 
 async function startSystems(): Promise<System[]> {
   const systems: System[] = [];
   for (const managers of sizes) {
     systems.push(await startQuorate(managers, ''));
     if (!values['no-tls']) systems.push(await startQuorate(managers, 'TLS'));
-    if (values.base !== undefined && (!hasPeers || isWanted(BASE_ROW)))
-      systems.push(await startQuorate(managers, 'base'));
+    if (values.base !== undefined) systems.push(await startQuorate(managers, 'base'));
   }
 
   if (!hasPeers) return systems;
@@ -178,70 +202,109 @@ function record(row: string, { name }: System, value: number): void {
 const getWrittenBytes = (pid: number): number =>
   Number(/^write_bytes: (\d+)/m.exec(readFileSync(`/proc/${pid}/io`, 'utf8'))?.[1]);
 
-/** Every round of every system, in an order that alternates. */
-function* interleave(systems: readonly System[], firstRound: number) {
-  for (let round = firstRound; round <= rounds; round++)
-    for (const system of round % 2 === 0 ? systems : systems.toReversed())
-      yield { round, system, index: systems.indexOf(system) };
-}
-
 async function measurePickup(systems: readonly System[]): Promise<void> {
-  const loads = systems.map((system) => system.load<Pickup>('latency'));
+  const sides = systems.map((system) => ({ system, load: system.load<Pickup>('latency') }));
   // All windows together fill the managers' first minute.
   const seconds = 60 / rounds / systems.length;
-  for (const { round, system, index } of interleave(systems, 1)) {
-    progress(`${PICKUP}, round ${round}/${rounds}: ${system.name}`);
+  for (const { side, round } of takeTurns(sides, rounds)) {
+    progress(`${PICKUP}, round ${round}/${rounds}: ${side.system.name}`);
     const window = { pattern: 'steady', workers: 50, slots: 10, seconds, tag: `pickup${round}` };
-    record(PICKUP, system, (await loads[index]?.ask(window))?.p50Ms ?? Number.NaN);
+    record(PICKUP, side.system, (await side.load.ask(window)).p50Ms);
     await atRest();
   }
-  await Promise.all(loads.map((load) => load.end()));
+  await Promise.all(sides.map(({ load }) => load.end()));
+}
+
+/** Returns the figures of one window, by their rows. */
+async function measureWindow(
+  system: System,
+  load: Load<Completed>,
+  name: string,
+  window: PayloadWindow,
+): Promise<Record<string, number>> {
+  const leader = await system.findLeader();
+  const readCounters = () => ({
+    cpuMs: [...system.pids, load.pid].reduce((sum, pid) => sum + cpuMs(pid), 0),
+    leaderCpuMs: leader === null ? 0 : cpuMs(leader),
+    leaderBytes: leader === null ? 0 : getWrittenBytes(leader),
+  });
+
+  const before = readCounters();
+  const { tasks, seconds } = await load.ask(window);
+  // The state and the tables that a window causes are written after it.
+  await Promise.all([atRest(), sleep(leader === null ? 0 : STATE_WRITE_MS)]);
+  const after = readCounters();
+
+  const perTask = (counter: keyof typeof after): number =>
+    (after[counter] - before[counter]) / tasks;
+  const figures = {
+    [toRateRow(name)]: tasks / seconds,
+    [`CPU µs of all processes, ${name}`]: 1000 * perTask('cpuMs'),
+  };
+  if (leader === null) return figures;
+
+  figures[`CPU µs of the leader, ${name}`] = 1000 * perTask('leaderCpuMs');
+  if (window.input !== 'floats' && window.input >= KIB)
+    figures[`disk bytes per input byte, ${name}`] = perTask('leaderBytes') / window.input;
+  return figures;
 }
 
 async function measureRates(systems: readonly System[]): Promise<void> {
-  const loads = systems.map((system) => system.load<Completed>('payload'));
-  for (const [row, window] of Object.entries(WINDOWS)) {
-    if (!isWanted(row)) continue;
-    const size = window.type === 'run' ? row.replace('/s', '') : `${window.inputBytes / KIB} KiB`;
-    for (const { round, system, index } of interleave(systems, 1 - warm)) {
-      if (isOnlyForCosts(system) && row !== BASE_ROW) continue;
-      progress(`${row}, round ${round}/${rounds}: ${system.name}`);
-      const tag = `${window.type}-${window.inputBytes}-${window.callers}-${round}`;
-      const pid = await system.findLeader();
-      const before = pid === null ? null : { pid, cpuMs: cpuMs(pid), bytes: getWrittenBytes(pid) };
-      const completed = (await loads[index]?.ask({ ...window, seconds, tag })) as Completed;
-      // The state and the tables that a window causes are written after it.
-      await Promise.all([atRest(), sleep(before === null ? 0 : STATE_WRITE_MS)]);
-      if (round <= 0) continue;
-      if (!isOnlyForCosts(system)) record(row, system, completed.tasks / completed.seconds);
-      if (before === null) continue;
-      const usedMs = cpuMs(before.pid) - before.cpuMs;
-      record(`the leader's CPU µs per task, ${size}`, system, (1000 * usedMs) / completed.tasks);
-      if (window.type === 'run') continue;
-      const written = (getWrittenBytes(before.pid) - before.bytes) / completed.tasks;
-      record(`disk bytes per input byte, ${size}`, system, written / window.inputBytes);
+  const windows = Object.entries(WINDOWS).filter(([name]) => isWanted(toRateRow(name)));
+  if (windows.length === 0) return;
+  const sides = systems.map((system) => ({ system, load: system.load<Completed>('payload') }));
+
+  // V8 compiles after a number of calls, which small tasks reach soonest. Many callers exercise the
+  // code that runs for each task, and few callers the code that runs for each log entry.
+  await warmUp(sides, warmSeconds, ({ load }, round) =>
+    load.ask({
+      call: 'run',
+      input: 128,
+      callers: round % 2 === 0 ? 4 : 64,
+      seconds: 2,
+      tag: `warm${round}`,
+    }),
+  );
+
+  let turns = 0;
+  for (const [name, window] of windows) {
+    for (const { side, round } of takeTurns(sides, rounds, warm)) {
+      const { system, load } = side;
+      progress(`${name}, round ${round}/${rounds}: ${system.name}`);
+      const figures = await measureWindow(system, load, name, {
+        ...window,
+        seconds,
+        tag: `turn${++turns}`,
+      });
+      if (round > 0) for (const [row, value] of Object.entries(figures)) record(row, system, value);
     }
   }
-  await Promise.all(loads.map((load) => load.end()));
+  await Promise.all(sides.map(({ load }) => load.end()));
 }
 
 if (values['slow-syncs']) delaySyncs(SYNC_DELAY_MS);
 const systems = await startSystems();
 try {
-  if (isWanted(PICKUP) && !values.rabbitmq)
-    await measurePickup(systems.filter((system) => !isOnlyForCosts(system)));
+  if (isWanted(PICKUP) && !values.rabbitmq) await measurePickup(systems);
   await measureRates(systems);
 } finally {
   progress('');
   await Promise.all(systems.map((system) => system.stop()));
 }
 
-/** Rates are compared with the peer's, and the leader's costs with those of the other build. */
-const COLUMNS = ['Quorate', 'TLS', `${peerName} or base`, 'Quorate / that', 'TLS / that'];
+const COLUMNS = [
+  'Quorate',
+  'TLS',
+  peerName,
+  `over ${peerName}`,
+  `TLS over ${peerName}`,
+  'base',
+  'over the base',
+];
 const tabulate = (managers: number) =>
   Object.entries(samples).map(([row, bySystem]) => {
     const [plain = [], tls] = [bySystem[nameOf(managers)], bySystem[nameOf(managers, 'TLS')]];
-    const other = bySystem[peerName] ?? bySystem[nameOf(managers, 'base')];
+    const [other, base] = [bySystem[peerName], bySystem[nameOf(managers, 'base')]];
     return {
       row,
       cells: [
@@ -250,23 +313,30 @@ const tabulate = (managers: number) =>
         other && series(other),
         other && ratios(plain, other),
         tls && other && ratios(tls, other),
+        base && series(base),
+        base && ratios(plain, base),
       ],
     };
   });
 
-for (const managers of sizes)
+for (const managers of sizes) {
+  const rows = tabulate(managers);
+  const hasFigures = (_: unknown, column: number): boolean =>
+    rows.some(({ cells }) => cells[column]);
   printTable(
-    `Managers: ${managers}. Median (lowest .. highest) of ${rounds} interleaved windows of ${seconds} s, ${hasPeers ? `beside ${peerName}; CPU and disk ` : ''}beside the base`,
-    ['', ...COLUMNS],
-    tabulate(managers).map(({ row, cells }) => [
+    `Managers: ${managers}. Median (lowest .. highest) of ${rounds} shuffled windows of ${seconds} s. CPU times are for one task`,
+    ['', ...COLUMNS.filter(hasFigures)],
+    rows.map(({ row, cells }) => [
       row,
-      ...cells.map((cell) => (cell ? spread(cell) : '')),
+      ...cells.filter(hasFigures).map((cell) => (cell ? spread(cell) : '')),
     ]),
   );
+}
 
 const hasMeasuredPeer = systems.some(({ name }) => name === peerName);
-const hasAllRates = hasMeasuredPeer && sizes.includes(3) && Object.keys(WINDOWS).every(isWanted);
-const settings = { rounds, warm, seconds, columns: COLUMNS };
+const hasAllRates =
+  hasMeasuredPeer && sizes.includes(3) && Object.keys(WINDOWS).map(toRateRow).every(isWanted);
+const settings = { rounds, warm, warmSeconds, seconds, columns: COLUMNS };
 if (values.rabbitmq) {
   if (hasAllRates && !values['slow-syncs'])
     writeResult('rabbitmq', { ...settings, results: tabulate(3) });

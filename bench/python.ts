@@ -1,8 +1,8 @@
 /**
  * Python functions that return their input, with four processes and stored results: an embedded
  * agent beside Celery, with late acknowledgements, on a Redis that syncs every write. Each side
- * drains a waiting backlog with its default settings, and the sides alternate.
- * `node dist/bench/python.js [--rounds 5] [--warm 1] [--tasks 2000]`
+ * drains a waiting backlog with its default settings, and the sides take turns.
+ * `node bench/python.ts [--rounds 5] [--warm 1] [--warm-seconds 40] [--tasks 2000]`
  * Needs Debian's redis-server, python3-celery and python3-redis.
  */
 import { execFile } from 'node:child_process';
@@ -10,7 +10,7 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { parseArgs, promisify } from 'node:util';
-import { startAgent } from '../src/agent/index.ts';
+import { packageRoot } from '../test/support/package-root.ts';
 import { end, remove, start, temporary } from '../test/support/processes.ts';
 import { findPython } from '../test/support/python.ts';
 import {
@@ -21,15 +21,19 @@ import {
   spread,
   writeResult,
 } from '../test/support/report.ts';
+import { takeTurns, WARM_UP_OPTION, warmUp } from '../test/support/turns.ts';
+import { importPackage } from './support/package.ts';
 import { startRedis } from './support/redis.ts';
 
 const { values } = parseArgs({
   options: {
+    ...WARM_UP_OPTION,
     rounds: { type: 'string', default: '5' },
     warm: { type: 'string', default: '1' },
     tasks: { type: 'string', default: '2000' },
   },
 });
+const warmSeconds = Number(values['warm-seconds']);
 const PROCESSES = 4;
 const GOALS = [1, 2];
 const tasks = Number(values.tasks);
@@ -74,9 +78,16 @@ const celery = start(python, [
   ...['-m', 'celery', '--workdir', folder, '-A', 'jobs', 'worker', '-c', String(PROCESSES)],
   ...['--without-mingle', '--without-gossip'],
 ]);
-const measureCelery = async (): Promise<{ rate: number; version: string }> =>
-  JSON.parse((await promisify(execFile)(python, [join(folder, 'jobs.py')])).stdout);
+let version = '';
 
+async function measureCelery(python: string): Promise<number> {
+  const { stdout } = await promisify(execFile)(python, [join(folder, 'jobs.py')]);
+  const printed: { rate: number; version: string } = JSON.parse(stdout);
+  version = printed.version;
+  return printed.rate;
+}
+
+const { startAgent } = await importPackage(packageRoot(), 'agent');
 const { client, worker, close } = await startAgent({
   dataDir: join(folder, 'data'),
   handlers: pathToFileURL(join(folder, 'tasks.py')),
@@ -102,14 +113,16 @@ async function measureQuorate(): Promise<number> {
 
 try {
   const [ours, theirs]: [number[], number[]] = [[], []];
-  let version = '';
-  for (let round = 1 - Number(values.warm); round <= Number(values.rounds); round++) {
+  const sides = [
+    { measure: measureQuorate, rates: ours },
+    { measure: () => measureCelery(python), rates: theirs },
+  ];
+
+  await warmUp(sides, warmSeconds, ({ measure }) => measure());
+  for (const { side, round } of takeTurns(sides, Number(values.rounds), Number(values.warm))) {
     progress(`round ${round}/${values.rounds}`);
-    const [other, own] = [await measureCelery(), await measureQuorate()];
-    version = other.version;
-    if (round <= 0) continue;
-    ours.push(own);
-    theirs.push(other.rate);
+    const rate = await side.measure();
+    if (round > 0) side.rates.push(rate);
   }
 
   progress('');
@@ -120,7 +133,7 @@ try {
     ['Quorate', `Celery ${version}`, 'ratio', 'goals'],
     [[...Object.values(row).map(spread), verdicts.join(', ')]],
   );
-  writeResult('python', { ...values, version, rows: [row] });
+  writeResult('python', { ...values, warmSeconds, version, rows: [row] });
 } finally {
   await Promise.all([close(), end(celery)]);
   await redis.stop();

@@ -1,13 +1,12 @@
 /**
  * What groups and limits cost, in lifecycles per second on three managers and 500 slots. The sides
- * of each comparison alternate. `node dist/bench/queues.js [--only groups|pg-boss|held]
- * [--rounds 3] [--warm 2] [--tasks 60000] [--groups 100000] [--held 1000000]`
+ * of each comparison take turns. `node bench/queues.ts [--only groups|pg-boss|held]
+ * [--rounds 3] [--warm 1] [--warm-seconds 40] [--tasks 60000] [--groups 100000] [--held 1000000]`
  */
 import { parseArgs } from 'node:util';
 import { type QueueOptions, QuorateClient } from '../src/client/index.ts';
 import { cpuMs } from '../test/support/cpu-time.ts';
 import { startPostgres } from '../test/support/postgres.ts';
-import { Remote } from '../test/support/processes.ts';
 import {
   printTable,
   progress,
@@ -16,20 +15,24 @@ import {
   spread,
   writeResult,
 } from '../test/support/report.ts';
+import { takeTurns, WARM_UP_OPTION, warmUp } from '../test/support/turns.ts';
 import { peer } from './support/peers.ts';
-import { QuorateProcesses } from './support/quorate.ts';
+import { startLoad } from './support/programs.ts';
+import { KEEP_ALL_TASKS, QuorateProcesses } from './support/quorate.ts';
 import type { Fleet } from './support/worker-fleet.ts';
 
 const { values } = parseArgs({
   options: {
+    ...WARM_UP_OPTION,
     only: { type: 'string', default: '' },
     rounds: { type: 'string', default: '3' },
-    warm: { type: 'string', default: '2' },
+    warm: { type: 'string', default: '1' },
     tasks: { type: 'string', default: '60000' },
     groups: { type: 'string', default: '100000' },
     held: { type: 'string', default: '1000000' },
   },
 });
+const warmSeconds = Number(values['warm-seconds']);
 const LOAD = { workers: 50, slots: 10, callers: 4, batch: 100, tasks: Number(values.tasks) };
 const GROUP_CONCURRENCY = 2;
 
@@ -52,12 +55,10 @@ let runs = 0;
 const cleanups: (() => Promise<unknown>)[] = [];
 
 async function startCluster() {
-  const cluster = await QuorateProcesses.start({ managers: 3 });
+  const cluster = await QuorateProcesses.start({ managers: 3, flags: KEEP_ALL_TASKS });
   const managers = [...cluster.addresses];
   const client = new QuorateClient({ managers, requestTimeout: '2m' });
-  const fleet = new Remote<Fleet, Timing>(process.execPath, [
-    `${import.meta.dirname}/support/worker-fleet.js`,
-  ]);
+  const fleet = startLoad<Fleet, Timing>('worker-fleet.ts');
   cleanups.push(() => Promise.all([client.close(), fleet.end()]).then(() => cluster.stop()));
   const pids = [fleet.started.child.pid as number, ...[1, 2, 3].map((id) => cluster.pid(id))];
   const usedMs = (): number => pids.reduce((sum, pid) => sum + cpuMs(pid), 0);
@@ -76,17 +77,21 @@ async function compare(
   goal: number,
   measured: Side,
   references: Record<string, Side>,
+  { isWarm = false } = {},
 ) {
-  const sides = [measured, ...Object.values(references)];
-  const timings = sides.map((): Timing[] => []);
-  for (let round = 1 - Number(values.warm); round <= Number(values.rounds); round++) {
+  const sides = [measured, ...Object.values(references)].map((run) => ({
+    run,
+    timings: [] as Timing[],
+  }));
+
+  if (!isWarm) await warmUp(sides, warmSeconds, ({ run }) => run());
+  for (const { side, round } of takeTurns(sides, Number(values.rounds), Number(values.warm))) {
     progress(`${name}: round ${round}/${values.rounds}`);
-    for (const [index, side] of sides.entries()) {
-      const timing = await side();
-      if (round > 0) timings[index]?.push(timing);
-    }
+    const timing = await side.run();
+    if (round > 0) side.timings.push(timing);
   }
-  const [ours = [], ...others] = timings;
+
+  const [ours = [], ...others] = sides.map(({ timings }) => timings);
   return others.map((theirs, index) => ({
     name: `${name} / ${Object.keys(references)[index]}`,
     goal,
@@ -138,7 +143,9 @@ async function againstPgBoss() {
     const shape = { workers, slots: (LOAD.workers * LOAD.slots) / workers };
     const theirs = withCpu(usedMs, () => boss.ask({ ...load, ...shape, tag: `r${runs++}` }));
     const name = `1000 groups, ${workers} x ${shape.slots}`;
-    rows.push(...(await compare(name, 3, side({ ...shape, groups: 1000 }), { 'pg-boss': theirs })));
+    const ours = side({ ...shape, groups: 1000 });
+    const isWarm: boolean = rows.length > 0;
+    rows.push(...(await compare(name, 3, ours, { 'pg-boss': theirs }, { isWarm })));
   }
   return rows;
 }
@@ -194,4 +201,4 @@ printTable(
     `${goal}: ${ratio.median >= goal ? 'met' : 'MISSED'}`,
   ]),
 );
-if ('pg-boss'.startsWith(values.only)) writeResult('queues', { ...values, rows });
+if ('pg-boss'.startsWith(values.only)) writeResult('queues', { ...values, warmSeconds, rows });

@@ -3,7 +3,7 @@
  * tasks. With `--base`, that build fills the directory, each build gets a copy, and then the builds take
  * turns to start. `--tasks steps` has the loads with steps, and needs 8 GB of disk. `--tasks plain`
  * has the loads without steps. `--keep` keeps the filled directories for the next run.
- * `node dist/bench/restart.js [--base BUILD] [--tasks steps] [--rounds 3] [--scale 1] [--keep FOLDER]`
+ * `node bench/restart.ts [--base BUILD] [--tasks steps] [--rounds 3] [--scale 1] [--keep FOLDER]`
  */
 import { execFileSync } from 'node:child_process';
 import { existsSync, mkdirSync, readdirSync, renameSync, rmSync } from 'node:fs';
@@ -19,6 +19,8 @@ import {
   spread,
   writeResult,
 } from '../test/support/report.ts';
+import { shuffled } from '../test/support/turns.ts';
+import { compileProgram } from './support/programs.ts';
 import type { Figures, Load, Request } from './support/restart-application.ts';
 
 /** A start follows `close()`, or `close()` and the loss of the page cache, or a SIGKILL. */
@@ -73,12 +75,11 @@ if (suite === undefined) throw new Error('--tasks must be steps or plain');
 const base = values.base === undefined ? null : resolve(values.base);
 const folder = values.keep === undefined ? temporary('restart') : resolve(values.keep);
 mkdirSync(folder, { recursive: true });
+const program = compileProgram('restart-application.ts');
 
 /** Runs the application once, and ends it in the way that the `next` start needs. */
 async function run(request: Request, next: Start): Promise<Figures> {
-  const application = new Remote<Request | 'close', Figures>(process.execPath, [
-    join(import.meta.dirname, 'support/restart-application.js'),
-  ]);
+  const application = new Remote<Request | 'close', Figures>(process.execPath, [program]);
   const figures = await application.ask(request);
   if (next !== 'crash') await application.ask('close');
   await end(application.started, 'SIGKILL');
@@ -134,8 +135,7 @@ async function measure({ load, tasks: fullTasks, starts }: Case) {
   const samples: { side: Side; start: Start; figures: Figures }[] = [];
   for (const [turn, start] of schedule.entries()) {
     progress(`${load}: start ${turn + 1}/${schedule.length}`);
-    const round = Math.floor(turn / starts.length);
-    for (const side of round % 2 === 0 ? sides : [...sides].reverse()) {
+    for (const side of shuffled(sides)) {
       const next = schedule[turn + 1] ?? 'deploy';
       const mode = start === 'deploy' ? 'measure' : 'brief';
       const figures = await run({ ...side, load, tasks, mode }, next);

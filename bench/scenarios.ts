@@ -2,7 +2,7 @@
  * Prints what users see in the scenarios of ordinary use (test/integration/scenarios), beside
  * another build. Time is virtual, so the machine's speed does not matter.
  *
- *   node dist/bench/scenarios.js [--base CLONE] [--only PART_OF_A_NAME] [--loads]
+ *   node bench/scenarios.ts [--base CLONE] [--only PART_OF_A_NAME] [--loads]
  */
 import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';

@@ -2,7 +2,7 @@
  * A mixed load at a fixed rate on three managers, and their memory. Tasks are kept for ten minutes, so
  * from then on the heap should stay level. Exits with 1 if a task ends wrongly, a process dies, or
  * the states differ at the end.
- * `node dist/bench/soak.js [--minutes 60]`
+ * `node bench/soak.ts [--minutes 60]`
  */
 import { setTimeout as delay } from 'node:timers/promises';
 import { parseArgs } from 'node:util';

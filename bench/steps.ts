@@ -1,15 +1,14 @@
 /**
  * Durable steps a second, beside DBOS on one PostgreSQL. Both sync each step to disk before the next
  * begins. One manager has the durability of that database; three also survive a machine. The sides
- * alternate. Before that, it counts the bytes that a manager writes, beside the build in `--base`.
- * `node dist/bench/steps.js [--rounds 5] [--warm 1] [--seconds 4] [--tasks 64] [--steps 10]
- * [--base CLONE] [--only-bytes] [--sleep-ms 100]`
+ * take turns. Before that, it counts the bytes that a manager writes, beside the build in `--base`.
+ * `node bench/steps.ts [--rounds 5] [--warm 1] [--seconds 4] [--tasks 64] [--steps 10]
+ * [--warm-seconds 40] [--base CLONE] [--only-bytes] [--sleep-ms 100]`
  */
 import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { packageRoot } from '../test/support/package-root.ts';
 import { startPostgres } from '../test/support/postgres.ts';
-import { Remote } from '../test/support/processes.ts';
 import {
   printTable,
   progress,
@@ -19,13 +18,16 @@ import {
   writeResult,
 } from '../test/support/report.ts';
 import { LOADS, type Load } from '../test/support/step-loads.ts';
+import { takeTurns, WARM_UP_OPTION, warmUp } from '../test/support/turns.ts';
 import { peer } from './support/peers.ts';
+import { startLoad } from './support/programs.ts';
 import { QuorateProcesses } from './support/quorate.ts';
 import { measureStepBytes, type Written } from './support/step-bytes.ts';
 import type { StepLoad, StepTiming } from './support/step-load.ts';
 
 const { values } = parseArgs({
   options: {
+    ...WARM_UP_OPTION,
     rounds: { type: 'string', default: '5' },
     warm: { type: 'string', default: '1' },
     seconds: { type: 'string', default: '4' },
@@ -36,6 +38,7 @@ const { values } = parseArgs({
     'only-bytes': { type: 'boolean', default: false },
   },
 });
+const warmSeconds = Number(values['warm-seconds']);
 const GOAL = 2;
 const load: StepLoad = {
   tasks: Number(values.tasks),
@@ -91,9 +94,7 @@ if (values['only-bytes']) process.exit(0);
 const startSide = async (managers: number) => ({
   managers,
   cluster: await QuorateProcesses.start({ managers }),
-  remote: new Remote<object, StepTiming>(process.execPath, [
-    `${import.meta.dirname}/support/step-load.js`,
-  ]),
+  remote: startLoad<object, StepTiming>('step-load.ts'),
   timings: [] as StepTiming[],
 });
 const sides = [await startSide(1), await startSide(3)];
@@ -104,18 +105,23 @@ if (dbos === null) process.stderr.write("PostgreSQL or the peers' packages are m
 const toRate = ({ steps, seconds }: StepTiming): number => steps / seconds;
 
 try {
-  const theirs: number[] = [];
-  for (let round = 1 - Number(values.warm); round <= Number(values.rounds); round++) {
+  const ofDbos: StepTiming[] = [];
+  const turns = sides.map(({ cluster, remote, timings }) => ({
+    run: () => remote.ask({ ...load, managers: cluster.addresses }),
+    timings,
+  }));
+  if (dbos !== null)
+    turns.push({ run: () => dbos.ask({ ...load, port: postgres?.port }), timings: ofDbos });
+
+  await warmUp(turns, warmSeconds, ({ run }) => run());
+  for (const { side, round } of takeTurns(turns, Number(values.rounds), Number(values.warm))) {
     progress(`round ${round}/${values.rounds}`);
-    for (const { cluster, remote, timings } of sides) {
-      const timing = await remote.ask({ ...load, managers: cluster.addresses });
-      if (round > 0) timings.push(timing);
-    }
-    const other = await dbos?.ask({ ...load, port: postgres?.port });
-    if (round > 0) theirs.push(other === undefined ? Number.NaN : toRate(other));
+    const timing = await side.run();
+    if (round > 0) side.timings.push(timing);
   }
 
   progress('');
+  const theirs = dbos === null ? [Number.NaN] : ofDbos.map(toRate);
   const rows = sides.map(({ managers, timings }) => ({
     managers,
     quorate: series(timings.map(toRate)),
@@ -132,7 +138,7 @@ try {
       `ratio ${GOAL}: ${row.ratio.median >= GOAL ? 'met' : 'MISSED'}`,
     ]),
   );
-  writeResult('steps', { ...values, base: undefined, rows });
+  writeResult('steps', { ...values, warmSeconds, base: undefined, rows });
 } finally {
   await Promise.all([...sides.map(({ remote }) => remote.end()), dbos?.end()]);
   await Promise.all([...sides.map(({ cluster }) => cluster.stop()), postgres?.stop()]);

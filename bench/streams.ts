@@ -3,8 +3,8 @@
  * worker produces 50 chunks a second for each page, and one process reads for all pages. The polling
  * runs on the base if there is one. A second table, `chats`, compares this build with the base: in
  * streams, in replays on a busy worker, and in sleeps. Exits with 1 if streams miss a goal.
- * `node dist/bench/streams.js [--base BUILD] [--only streams|chats] [--rounds 3] [--seconds 3]
- * [--crowds 200,500,1000]`
+ * `node bench/streams.ts [--base BUILD] [--only streams|chats] [--rounds 3] [--seconds 3]
+ * [--warm-seconds 40] [--crowds 200,500,1000]`
  */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -14,12 +14,15 @@ import { cpuMs } from '../test/support/cpu-time.ts';
 import { packageRoot } from '../test/support/package-root.ts';
 import { Remote } from '../test/support/processes.ts';
 import { printTable, progress, ratios, series, spread } from '../test/support/report.ts';
-import type { QuorateProcesses } from './support/quorate.ts';
+import { shuffled, takeTurns, WARM_UP_OPTION, warmUp } from '../test/support/turns.ts';
+import { findProgram } from './support/programs.ts';
+import { QuorateProcesses } from './support/quorate.ts';
 import type { Method, Request } from './support/stream-load.ts';
 import { requireAtMost } from './support/verdict.ts';
 
 const { values } = parseArgs({
   options: {
+    ...WARM_UP_OPTION,
     base: { type: 'string' },
     rounds: { type: 'string', default: '3' },
     seconds: { type: 'string', default: '3' },
@@ -27,6 +30,7 @@ const { values } = parseArgs({
     only: { type: 'string' },
   },
 });
+const warmSeconds = Number(values['warm-seconds']);
 const windowMs = Number(values.seconds) * 1000;
 const baseBuild = resolve(values.base ?? packageRoot());
 
@@ -35,15 +39,13 @@ const CHAT_STEPS = 200;
 const SLEEPS = 100;
 
 async function startSide(method: Method, build: string) {
-  const support = await import(join(build, 'dist/bench/support/quorate.js'));
-  const cluster: QuorateProcesses = await support.QuorateProcesses.start({ managers: 3 });
+  const cluster = await QuorateProcesses.start({ root: build, managers: 3 });
 
-  const load = join(packageRoot(), 'dist/bench/support/stream-load.js');
+  const load = findProgram('stream-load.ts');
   const startLoad = () =>
     new Remote<Request, number[]>(process.execPath, [load, method, build, ...cluster.addresses]);
   const [worker, server] = [startLoad(), startLoad()];
   await worker.ask({ type: 'startWorker' });
-  await server.ask({ type: 'measureTasks', ms: windowMs, callers: 32 });
 
   const managerPids = [1, 2, 3].map((id) => cluster.pid(id));
   const pids = [
@@ -68,6 +70,11 @@ async function startSide(method: Method, build: string) {
   };
 }
 type Side = Awaited<ReturnType<typeof startSide>>;
+
+const warmUpSides = (...sides: Side[]): Promise<void> =>
+  warmUp(sides, warmSeconds, ({ server }) =>
+    server.ask({ type: 'measureTasks', ms: windowMs, callers: 32 }),
+  );
 
 const percentile = (list: readonly number[], share: number): number =>
   list.toSorted((a, b) => a - b)[Math.floor(list.length * share)] ?? Number.NaN;
@@ -185,8 +192,10 @@ const MAX_RATIOS = {
 async function compareWithPolling(): Promise<void> {
   const streams = await startSide('streams', packageRoot());
   const polling = await startSide('polling', baseBuild);
+  await warmUpSides(streams, polling);
+
   for (let round = 0; round < Number(values.rounds); round++) {
-    for (const side of [streams, polling]) {
+    for (const side of shuffled([streams, polling])) {
       await measurePages(side, 20);
       await measurePages(side, 100, { isIdle: true });
     }
@@ -208,11 +217,12 @@ async function compareWithPolling(): Promise<void> {
 async function compareWithBase(): Promise<void> {
   const own = await startSide('streams', packageRoot());
   const base = await startSide('streams', baseBuild);
+  await warmUpSides(own, base);
+
   const largestCrowd = Math.max(...values.crowds.split(',').map(Number));
   const measureCrowd = (side: Side) => measurePages(side, largestCrowd);
   for (const measure of [measureSleeps, measureReplies, measureLockstep, measureCrowd]) {
-    for (let round = 0; round < Number(values.rounds); round++)
-      for (const side of round % 2 === 0 ? [own, base] : [base, own]) await measure(side);
+    for (const { side } of takeTurns([own, base], Number(values.rounds))) await measure(side);
   }
   await Promise.all([own.stop(), base.stop()]);
 

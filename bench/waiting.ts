@@ -2,7 +2,7 @@
  * What waiting tasks cost an embedded agent: how many fit into a small heap, their memory beside
  * BullMQ's Redis, and the CPU to submit and run them. The drains take a quarter of `--tasks`.
  * Exits with 1 if too few tasks fit into the small heap.
- * `node dist/bench/waiting.js [--base BUILD] [--tasks 200000] [--rounds 3] [--parts memory,drain]
+ * `node bench/waiting.ts [--base BUILD] [--tasks 200000] [--rounds 3] [--parts memory,drain]
  * [--write]`
  */
 import { execFileSync } from 'node:child_process';
@@ -21,6 +21,8 @@ import {
   spread,
   writeResult,
 } from '../test/support/report.ts';
+import { shuffled } from '../test/support/turns.ts';
+import { compileProgram } from './support/programs.ts';
 import { startRedis } from './support/redis.ts';
 import { requireAtLeast } from './support/verdict.ts';
 
@@ -34,7 +36,7 @@ const { values } = parseArgs({
   },
 });
 const tasks = Number(values.tasks);
-const application = join(packageRoot(), 'dist/bench/support/waiting-application.js');
+const application = compileProgram('waiting-application.ts');
 const builds = [packageRoot(), ...(values.base === undefined ? [] : [resolve(values.base)])];
 const SMALL_HEAP = ['--max-old-space-size=256'];
 /** For each figure, the samples of each build. */
@@ -43,7 +45,7 @@ const redisMiB: number[] = [];
 
 /** Each build runs these modes of the application in turn, on one new directory. */
 function runEach(modes: readonly string[], count: number, flags: readonly string[] = []): void {
-  for (const [side, build] of builds.entries()) {
+  for (const [side, build] of shuffled(builds.entries())) {
     const folder = temporary('waiting');
     for (const mode of modes) {
       progress(`${mode}: ${build}`);

@@ -2,7 +2,7 @@
  * What it costs to wake a long handler, in this build and in another. A worker keeps suspended runs
  * to save their replays, so the last rows show what that does to the worker's peak memory.
  * Each row has new processes, and the builds take turns.
- * `node dist/bench/wakes.js --base BUILD [--rounds 3] [--only PATTERN]`
+ * `node bench/wakes.ts --base BUILD [--rounds 3] [--only PATTERN]`
  */
 import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
@@ -11,10 +11,11 @@ import { getPeakMiB } from '../test/support/memory.ts';
 import { packageRoot } from '../test/support/package-root.ts';
 import { Remote } from '../test/support/processes.ts';
 import { printTable, progress, ratios, series, spread } from '../test/support/report.ts';
+import { takeTurns } from '../test/support/turns.ts';
 import type { DurableRequest } from './support/durable-application.ts';
 import type { DurableLoad } from './support/durable-loads.ts';
-import type { QuorateProcesses } from './support/quorate.ts';
-import { script } from './support/sides.ts';
+import { compileProgram } from './support/programs.ts';
+import { QuorateProcesses } from './support/quorate.ts';
 
 interface Row {
   readonly load: DurableLoad;
@@ -67,6 +68,7 @@ const { values } = parseArgs({
 if (values.base === undefined)
   throw new Error('--base must name another build, as `make bench NAME=wakes` does');
 const roots = [packageRoot(), resolve(values.base)];
+const program = compileProgram('durable-application.ts');
 
 interface Side {
   measure(): Promise<number>;
@@ -75,11 +77,7 @@ interface Side {
 
 async function startSide(root: string, row: Row): Promise<Side> {
   const { load, figure, managers = 3, workers = 1 } = row;
-  const launcher: { QuorateProcesses: typeof QuorateProcesses } = await import(
-    script(root, 'quorate.js')
-  );
-  const quorate = await launcher.QuorateProcesses.start({ managers });
-  const program = script(packageRoot(), 'durable-application.js');
+  const quorate = await QuorateProcesses.start({ root, managers });
   const application = new Remote<DurableRequest, number>(process.execPath, [program, root]);
 
   const pid = must(application.started.child.pid, 'the application has started');
@@ -104,9 +102,8 @@ async function measureRounds(row: Row, rounds: number): Promise<number[][]> {
   const sides = await Promise.all(roots.map((root) => startSide(root, row)));
   const turns = sides.map((side) => ({ side, samples: [] as number[] }));
   try {
-    for (let round = 0; round < rounds; round++)
-      for (const { side, samples } of round % 2 === 0 ? turns : turns.toReversed())
-        samples.push(await side.measure());
+    for (const { side: turn } of takeTurns(turns, rounds))
+      turn.samples.push(await turn.side.measure());
     return turns.map(({ samples }) => samples);
   } finally {
     await Promise.all(sides.map((side) => side.stop()));

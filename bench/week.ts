@@ -7,7 +7,7 @@
  * 2. A real manager starts on a week of tasks that arrived at one a second. Exits with 1 if the
  *    manager does not keep them all in the smallest heap of sizing.md.
  *
- * `node dist/bench/week.js [--tasks 600000] [--rounds 3]`
+ * `node bench/week.ts [--tasks 600000] [--rounds 3]`
  */
 import { cpSync } from 'node:fs';
 import { join } from 'node:path';
@@ -21,6 +21,7 @@ import { end, freePorts, start, temporary, waitFor } from '../test/support/proce
 import { number, printTable, progress, series, spread } from '../test/support/report.ts';
 import { PacedCluster } from './support/paced-cluster.ts';
 import { LOADS, type Load, prepare } from './support/paced-loads.ts';
+import { findCommand } from './support/package.ts';
 import { requireAtLeast, requireAtMost } from './support/verdict.ts';
 
 const { values } = parseArgs({
@@ -53,7 +54,7 @@ const address = `127.0.0.1:${port}`;
 const url = `http://${address}`;
 
 async function startManager(directory: string, nodeFlags: readonly string[] = []) {
-  const command = [join(packageRoot(), 'dist/bin/quorate.js'), 'manager', '--data-dir', directory];
+  const command = [findCommand(packageRoot()), 'manager', '--data-dir', directory];
   const flags = ['--name', 'm', '--initial-cluster', `m=${address}`];
   const manager = start(process.execPath, [...nodeFlags, ...command, ...flags]);
   const isReady = async () => (await fetch(`${url}/readyz`)).ok || null;

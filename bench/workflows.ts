@@ -1,10 +1,9 @@
 /**
  * A fan-in and a chain of no-op tasks on three managers, beside BullMQ's flows on one Redis that
- * syncs every write. The sides alternate.
- * `node dist/bench/workflows.js [--rounds 5] [--warm 2] [--fan-in 10000] [--chain 150]`
+ * syncs every write. The sides take turns.
+ * `node bench/workflows.ts [--rounds 5] [--warm 1] [--warm-seconds 40] [--fan-in 10000] [--chain 150]`
  */
 import { parseArgs } from 'node:util';
-import { Remote } from '../test/support/processes.ts';
 import {
   printTable,
   progress,
@@ -13,43 +12,58 @@ import {
   spread,
   writeResult,
 } from '../test/support/report.ts';
+import { takeTurns, WARM_UP_OPTION, warmUp } from '../test/support/turns.ts';
 import { peer } from './support/peers.ts';
+import { startLoad } from './support/programs.ts';
 import { QuorateProcesses } from './support/quorate.ts';
 import { startRedis } from './support/redis.ts';
 import type { WorkflowLoad, WorkflowTiming } from './support/workflow-load.ts';
 
 const { values } = parseArgs({
   options: {
+    ...WARM_UP_OPTION,
     rounds: { type: 'string', default: '5' },
-    warm: { type: 'string', default: '2' },
+    warm: { type: 'string', default: '1' },
     'fan-in': { type: 'string', default: '10000' },
     chain: { type: 'string', default: '150' },
   },
 });
+const warmSeconds = Number(values['warm-seconds']);
 const FLEET = { workers: 50, slots: 10 };
 
 const cluster = await QuorateProcesses.start({ managers: 3 });
 const redis = await startRedis();
-const quorate = new Remote<object, WorkflowTiming>(process.execPath, [
-  `${import.meta.dirname}/support/workflow-load.js`,
-]);
+const quorate = startLoad<object, WorkflowTiming>('workflow-load.ts');
 const bullmq = redis && peer<object, WorkflowTiming>('bullmq.mjs');
 if (bullmq === null) process.stderr.write("Redis or the peers' packages are missing: no BullMQ\n");
 
+type Side = (load: WorkflowLoad) => Promise<WorkflowTiming>;
+
+const onQuorate: Side = (load) => quorate.ask({ ...load, managers: cluster.addresses });
+const sides = [onQuorate];
+if (bullmq !== null)
+  sides.push((load) => bullmq.ask({ ...load, type: 'flow', queue: 'flows', port: redis?.port }));
+
+let runs = 0;
+
+async function run(
+  side: Side,
+  shape: WorkflowLoad['shape'],
+  tasks: number,
+): Promise<WorkflowTiming> {
+  const timing = await side({ ...FLEET, shape, tasks, tag: `${shape}${++runs}` });
+  if (timing.results !== (shape === 'chain' ? 1 : tasks))
+    throw new Error(`${timing.results} results were read`);
+  return timing;
+}
+
 async function compare(shape: WorkflowLoad['shape'], tasks: number) {
   const ours: WorkflowTiming[] = [];
-  const theirs: WorkflowTiming[] = [];
-  for (let round = 1 - Number(values.warm); round <= Number(values.rounds); round++) {
+  const theirs: WorkflowTiming[] = bullmq === null ? [{ seconds: Number.NaN, results: 0 }] : [];
+  for (const { side, round } of takeTurns(sides, Number(values.rounds), Number(values.warm))) {
     progress(`${shape}: round ${round}/${values.rounds}`);
-    const load: WorkflowLoad = { ...FLEET, shape, tasks, tag: `${shape}${round}` };
-    const own = await quorate.ask({ ...load, managers: cluster.addresses });
-    const other = await bullmq?.ask({ ...load, type: 'flow', queue: 'flows', port: redis?.port });
-    for (const { results } of other === undefined ? [own] : [own, other])
-      if (results !== (shape === 'chain' ? 1 : tasks))
-        throw new Error(`${results} results were read`);
-    if (round <= 0) continue;
-    ours.push(own);
-    theirs.push(other ?? { seconds: Number.NaN, results: 0 });
+    const timing = await run(side, shape, tasks);
+    if (round > 0) (side === onQuorate ? ours : theirs).push(timing);
   }
 
   const rates = (timings: WorkflowTiming[]) => timings.map(({ seconds }) => (tasks + 1) / seconds);
@@ -64,6 +78,11 @@ async function compare(shape: WorkflowLoad['shape'], tasks: number) {
 }
 
 try {
+  await warmUp(sides, warmSeconds, async (side) => {
+    await run(side, 'fanIn', Number(values['fan-in']));
+    await run(side, 'chain', Number(values.chain));
+  });
+
   const fanIn = await compare('fanIn', Number(values['fan-in']));
   const chain = await compare('chain', Number(values.chain));
   progress('');
@@ -80,7 +99,7 @@ try {
       `${goals[index]?.[0]}: ${goals[index]?.[1] ? 'met' : 'MISSED'}`,
     ]),
   );
-  writeResult('workflows', { ...values, ...FLEET, rows: [fanIn, chain] });
+  writeResult('workflows', { ...values, warmSeconds, ...FLEET, rows: [fanIn, chain] });
 } finally {
   await Promise.all([quorate.end(), bullmq?.end()]);
   await Promise.all([cluster.stop(), redis?.stop()]);

@@ -3,7 +3,7 @@
  * Time is virtual, so equal seeds give equal results on any machine. Exits with 1 unless the breaker
  * prevents at least a third of the needless failures.
  *
- *   node dist/bench/checks/breaker.js [--base CLONE] [--first-seed 0] [--situations 400] [--worst 3]
+ *   node bench/checks/breaker.ts [--base CLONE] [--first-seed 0] [--situations 400] [--worst 3]
  */
 import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';

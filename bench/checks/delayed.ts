@@ -1,6 +1,6 @@
 /**
  * The cost of delayed tasks: the leader's CPU use while nothing is due, and the start delay of
- * tasks that are due in the same second. `node dist/bench/checks/delayed.js [--tasks 1000000] [--due
+ * tasks that are due in the same second. `node bench/checks/delayed.ts [--tasks 1000000] [--due
  * 10000]`. Fails if the limits below are exceeded.
  */
 import { setTimeout as sleep } from 'node:timers/promises';

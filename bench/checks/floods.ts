@@ -1,7 +1,7 @@
 /**
  * Floods slow managers with one kind of request after the other, while single tasks run. Exits with
  * 1 if a flood causes an election or the loss of a node.
- * `node dist/bench/checks/floods.js [--seconds 10] [--manager-cpu 0.25] [--only lists,replays]`
+ * `node bench/checks/floods.ts [--seconds 10] [--manager-cpu 0.25] [--only lists,replays]`
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';

@@ -2,7 +2,7 @@
  * The size of the managers' databases while many tasks pass through a cluster that keeps few. At
  * each stop, one database's peak size since the last stop is compared with its content. Exits with
  * 1 above LIMIT.
- * `node dist/bench/checks/footprint.js [--tasks 10000000] [--kept 100000] [--stops 5] [--event-retention
+ * `node bench/checks/footprint.ts [--tasks 10000000] [--kept 100000] [--stops 5] [--event-retention
  * 1GiB]`
  */
 import { cpSync, type Dirent, readdirSync, statSync } from 'node:fs';

@@ -1,10 +1,10 @@
 /**
  * The CPU time of a worker whose containers do nothing but pass a `run` check with the default
- * settings, beside the build in `--base`. The sides alternate. This needs Docker and root.
+ * settings, beside the build in `--base`. The sides take turns. This needs Docker and root.
  * Exits with 1 if an instance is not healthy, or if the checks take too much CPU time.
- * `node dist/bench/checks/health-checks.js [--base CLONE] [--instances 20] [--seconds 15] [--rounds 3]`
+ * `node bench/checks/health-checks.ts [--base CLONE] [--instances 20] [--seconds 15] [--rounds 3]`
  */
-import { join, resolve } from 'node:path';
+import { resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { IMAGE, PrivateEngine } from '../../test/support/containers/private-engine.ts';
@@ -13,6 +13,8 @@ import { LocalCluster } from '../../test/support/local-cluster.ts';
 import { packageRoot } from '../../test/support/package-root.ts';
 import { temporary, waitFor } from '../../test/support/processes.ts';
 import { printTable, ratios, series, spread } from '../../test/support/report.ts';
+import { takeTurns } from '../../test/support/turns.ts';
+import { findCommand } from '../support/package.ts';
 import { requireAtLeast, requireAtMost } from '../support/verdict.ts';
 
 const { values } = parseArgs({
@@ -32,7 +34,7 @@ async function measure(build: string, engine: PrivateEngine) {
     managers: 1,
     workers: ['w'],
     directory: temporary('health-checks'),
-    mainOf: () => join(build, 'dist/bin/quorate.js'),
+    mainOf: () => findCommand(build),
     workerArgs: ['--docker-host', engine.socket, '--slots', String(instances)],
   });
   try {
@@ -68,13 +70,12 @@ const own = createSide('this build', packageRoot());
 const base = values.base === undefined ? own : createSide('base', resolve(values.base));
 const sides = [...new Set([own, base])];
 
-for (let round = 0; round < rounds; round++)
-  for (const side of sides) {
-    const engine = await PrivateEngine.start();
-    const result = await measure(side.build, engine).finally(() => engine.close());
-    side.cpu.push(result.cpuMsPerSecond);
-    side.healthy.push(result.healthy);
-  }
+for (const { side } of takeTurns(sides, rounds)) {
+  const engine = await PrivateEngine.start();
+  const result = await measure(side.build, engine).finally(() => engine.close());
+  side.cpu.push(result.cpuMsPerSecond);
+  side.healthy.push(result.healthy);
+}
 
 const rows = sides.map(({ name, cpu, healthy }) => ({
   name,

@@ -2,7 +2,7 @@
  * Three managers behind the guide's nginx, of which one is frozen with SIGSTOP. A client waits for
  * tasks that end at even intervals. Prints how long after its handler each result has arrived, and
  * how many requests the waits have sent. Exits with 1 if a wait has failed.
- * `node dist/bench/checks/hung-manager.js [--hang follower|leader|none] [--waits 144] [--seconds 20]
+ * `node bench/checks/hung-manager.ts [--hang follower|leader|none] [--waits 144] [--seconds 20]
  * [--python] [--one-by-one] [--tree DIR]`, where DIR is another built checkout, whose client is used.
  */
 import { execFile } from 'node:child_process';
@@ -18,6 +18,7 @@ import { end, freePorts, temporary, waitFor } from '../../test/support/processes
 import { PYTHON } from '../../test/support/python.ts';
 import { number, printTable } from '../../test/support/report.ts';
 import { startNginx } from '../support/nginx.ts';
+import { findCommand, importPackage } from '../support/package.ts';
 
 const { values } = parseArgs({
   options: {
@@ -39,12 +40,12 @@ const atOnce = values['one-by-one'] ? 1 : waits;
 
 /** Both return the delay of each result in milliseconds, or null if its wait has failed. */
 async function waitInNode(token: string): Promise<(number | null)[]> {
-  const sdk = await import(join(values.tree, 'dist/src/client/index.js'));
+  const sdk = await importPackage(values.tree, 'client');
   // As behind a proxy that ends TLS, the client must not learn the managers' own addresses.
   const transport = Object.assign(sdk.createHttpTransport({ token }), { usesSystemCas: true });
   const call = transport.call.bind(transport);
-  transport.call = (_: string, ...rest: unknown[]) => call(address, ...rest);
-  const client: QuorateClient = new sdk.QuorateClient({ managers: ['https://proxy'], transport });
+  transport.call = (_, ...rest) => call(address, ...rest);
+  const client = new sdk.QuorateClient({ managers: ['https://proxy'], transport });
   const delays: (number | null)[] = [];
   const left = ids.values();
   const waitInTurn = async (): Promise<void> => {
@@ -81,6 +82,7 @@ const cluster = await LocalCluster.start({
   managers: 3,
   workers: [],
   directory,
+  mainOf: () => findCommand(packageRoot()),
   argsOf: (id) => ['--listen-proxy', `127.0.0.1:${upstreams[id - 1]}`],
 });
 const nginx = startNginx(directory, port, upstreams, 'access.log');

@@ -3,7 +3,7 @@
  * Debian's 768 connections. One client holds many `run` calls, callers without a token send bodies,
  * and every 17th task of a backlog misses the same deadline. Exits with 1 after an election or a
  * failed call. With `--failover` the leader is then killed, before the remaining runs finish.
- * `node dist/bench/checks/proxy.js [--backlog 34000] [--waits 5000] [--strangers 16] [--failover]`
+ * `node bench/checks/proxy.ts [--backlog 34000] [--waits 5000] [--strangers 16] [--failover]`
  */
 import { randomBytes } from 'node:crypto';
 import { subscribe } from 'node:diagnostics_channel';
@@ -16,10 +16,13 @@ import { QuorateClient, Worker } from '../../src/index.ts';
 import { withSystemCa } from '../../src/protocol/token.ts';
 import { silentLogger } from '../../src/shared/logger.ts';
 import { LocalCluster } from '../../test/support/local-cluster.ts';
+import { packageRoot } from '../../test/support/package-root.ts';
 import { end, freePorts, Remote, temporary, waitFor } from '../../test/support/processes.ts';
 import { number, printTable, progress } from '../../test/support/report.ts';
 import { longPasses } from '../support/long-passes.ts';
 import { startNginx } from '../support/nginx.ts';
+import { findCommand } from '../support/package.ts';
+import { findProgram } from '../support/programs.ts';
 
 const { values } = parseArgs({
   options: {
@@ -36,7 +39,6 @@ const directory = temporary('proxy');
 const passes = join(directory, 'passes');
 const [port, ...upstreams] = await freePorts(4);
 const address = `http://127.0.0.1:${port}`;
-const support = (name: string): string => join(import.meta.dirname, '../support', name);
 
 const sockets: Socket[] = [];
 subscribe('net.client.socket', (message) => sockets.push((message as { socket: Socket }).socket));
@@ -47,13 +49,14 @@ const cluster = await LocalCluster.start({
   managers: 3,
   workers: [],
   directory,
+  mainOf: () => findCommand(packageRoot()),
   argsOf: (id) => ['--listen-proxy', `127.0.0.1:${upstreams[id - 1]}`],
-  nodeArgs: ['--import', support('long-passes.js')],
+  nodeArgs: ['--import', findProgram('long-passes.ts')],
   env: { LONG_PASSES: passes },
 });
 const admin = cluster.client;
 const nginx = startNginx(directory, port as number, upstreams);
-const strangers = new Remote<object, number>(process.execPath, [support('strangers.js')]);
+const strangers = new Remote<object, number>(process.execPath, [findProgram('strangers.ts')]);
 
 const createToken = async (role: 'submit' | 'worker') =>
   (await admin.tokens.create({ name: `bench-${role}`, role })).token;

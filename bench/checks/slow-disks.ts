@@ -1,7 +1,7 @@
 /**
  * Submits and elections while strace delays the syncs of real managers. It needs the right to trace
  * other processes. Exits with 1 if slow disks alone cause an election, or a hung one causes none.
- * `node dist/bench/checks/slow-disks.js [--seconds 15]`
+ * `node bench/checks/slow-disks.ts [--seconds 15]`
  */
 import { parseArgs } from 'node:util';
 import { QuorateClient } from '../../src/client/index.ts';

@@ -2,16 +2,18 @@
  * Large inputs while the kernel limits the bandwidth between real managers. All their connections
  * share one queue, which drops packets when it is full. It needs root, for a network namespace.
  * Exits with 1 if a slow link causes an election, or a submit fails.
- * `node dist/bench/checks/slow-links.js [--base FOLDER] [--mbits 10,5,2]`
+ * `node bench/checks/slow-links.ts [--base FOLDER] [--mbits 10,5,2]`
  */
 import { execFileSync, spawnSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join, resolve } from 'node:path';
+import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { LocalCluster } from '../../test/support/local-cluster.ts';
 import { printTable } from '../../test/support/report.ts';
+import { shuffled } from '../../test/support/turns.ts';
+import { findCommand, importPackage } from '../support/package.ts';
 
 const { values } = parseArgs({
   options: {
@@ -39,12 +41,10 @@ function limitPorts(ports: readonly number[], mbits: string): void {
 
 async function measure(build: string, mbits: string) {
   const directory = mkdtempSync(join(tmpdir(), 'quorate-links-'));
-  const mainOf = () => join(build, 'dist/bin/quorate.js');
+  const mainOf = () => findCommand(build);
   const cluster = await LocalCluster.start({ managers: 3, workers: [], directory, mainOf });
 
-  const sdk: typeof import('../../src/client/index.ts') = await import(
-    resolve(build, 'dist/src/client/index.js')
-  );
+  const sdk = await importPackage(build, 'client');
   const client = new sdk.QuorateClient({
     managers: [...cluster.addresses],
     ...cluster.credentials,
@@ -80,7 +80,7 @@ async function measure(build: string, mbits: string) {
 execFileSync('ip', ['link', 'set', 'lo', 'up', 'mtu', '1500', 'gso_max_segs', '1']);
 const rows: string[][] = [];
 for (const mbits of values.mbits.split(','))
-  for (const [name, build] of Object.entries({ this: '.', base: values.base })) {
+  for (const [name, build] of shuffled(Object.entries({ this: '.', base: values.base }))) {
     if (build === undefined) continue;
     const { seconds, failed, terms } = await measure(build, mbits);
     if (name === 'this' && terms + failed > 0) process.exitCode = 1;

@@ -2,16 +2,17 @@
  * One manager with TLS and a small share of a core is paused, while each of some clients submits a
  * task a second. Prints the submits that succeed in each period. Exits with 1 if the manager
  * has not recovered by the last period. It needs root, for a cgroup.
- * `node dist/bench/checks/stall.js [--base FOLDER] [--cpu 0.05] [--clients 12] [--periods 6]`
+ * `node bench/checks/stall.ts [--base FOLDER] [--cpu 0.05] [--clients 12] [--periods 6]`
  */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join, resolve } from 'node:path';
+import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { LocalCluster } from '../../test/support/local-cluster.ts';
 import { printTable } from '../../test/support/report.ts';
 import { limitCpu } from '../support/cpu-limit.ts';
+import { findCommand, importPackage } from '../support/package.ts';
 import { requireAtLeast } from '../support/verdict.ts';
 
 const PERIOD_MS = 5000;
@@ -29,11 +30,9 @@ const { values } = parseArgs({
 
 async function measure(managerBuild: string, clientBuild: string): Promise<string[]> {
   const directory = mkdtempSync(join(tmpdir(), 'quorate-stall-'));
-  const mainOf = () => join(managerBuild, 'dist/bin/quorate.js');
+  const mainOf = () => findCommand(managerBuild);
   const cluster = await LocalCluster.start({ managers: 1, workers: [], directory, mainOf });
-  const sdk: typeof import('../../src/client/index.ts') = await import(
-    resolve(clientBuild, 'dist/src/client/index.js')
-  );
+  const sdk = await importPackage(clientBuild, 'client');
   const clients = Array.from(
     { length: Number(values.clients) },
     () => new sdk.QuorateClient({ managers: cluster.addresses, ...cluster.credentials }),

@@ -1,8 +1,8 @@
 /** BullMQ on one Redis: add, addBulk, add to completed, add to started, and flows. Driven over IPC by the benches of the same subjects. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { FlowProducer, Queue, QueueEvents, Worker } from 'bullmq';
-import { Pickups } from '../../dist/bench/support/latency.js';
-import { runWindow, SLOTS, WORKERS } from '../../dist/bench/support/payload.js';
+import { Pickups } from '../support/latency.ts';
+import { runWindow, SLOTS, WORKERS } from '../support/payload.ts';
 import { closedLoop, input, serve } from './remote.mjs';
 
 let queue = null;
@@ -92,22 +92,21 @@ serve(async (request) => {
       }
 
       // Only callers that wait for results pay for the stream of events.
-      const events = request.window.type === 'run' ? new QueueEvents(request.queue, options(request.port)) : null;
+      const events = request.window.call === 'run' ? new QueueEvents(request.queue, options(request.port)) : null;
       await events?.waitUntilReady();
       events?.setMaxListeners(0);
       queue.setMaxListeners(0);
 
       const before = completions;
-      const completed = await runWindow(
-        request.window,
-        async (jobId, data) => {
-          const job = await queue.add('count', data, { jobId });
-          if (events !== null) await job.waitUntilFinished(events);
+      const submit = (jobId, data) => queue.add('count', data, { jobId });
+      const completed = await runWindow(request.window, {
+        submit,
+        submitMany: (ids, data) => queue.addBulk(ids.map((jobId) => ({ name: 'count', data, opts: { jobId } }))),
+        run: async (jobId, data) => (await submit(jobId, data)).waitUntilFinished(events),
+        async drain(tasks) {
+          while (completions - before < tasks) await sleep(20);
         },
-        async (tasks) => {
-          while (completions - before < tasks) await new Promise((resolve) => setTimeout(resolve, 20));
-        },
-      );
+      });
       await events?.close();
       return completed;
     }

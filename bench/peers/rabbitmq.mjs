@@ -8,7 +8,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { connect } from 'amqplib';
-import { runWindow, SLOTS, WORKERS } from '../../dist/bench/support/payload.js';
+import { runWindow, SLOTS, WORKERS } from '../support/payload.ts';
 import { serve } from './remote.mjs';
 
 const [TASKS, RESULTS] = ['tasks', 'results'];
@@ -89,7 +89,12 @@ serve(async ({ ports, ...window }) => {
   }
 
   const before = completions;
-  return runWindow(window, window.type === 'run' ? run : submit, async (tasks) => {
-    while (completions - before < tasks) await sleep(1);
+  return runWindow(window, {
+    submit,
+    submitMany: (ids, input) => Promise.all(ids.map((id) => submit(id, input))),
+    run,
+    async drain(tasks) {
+      while (completions - before < tasks) await sleep(1);
+    },
   });
 });

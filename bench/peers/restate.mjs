@@ -6,8 +6,8 @@ import { Agent, request } from 'node:http';
 import { createServer } from 'node:http2';
 import { once } from 'node:events';
 import { createEndpointHandler, handlers, RestatePromise, service, workflow } from '@restatedev/restate-sdk';
-import { HANDLERS, measureLoad } from '../../dist/bench/support/durable-loads.js';
-import { waitFor } from '../../dist/test/support/processes.js';
+import { HANDLERS, measureLoad } from '../support/durable-loads.ts';
+import { waitFor } from '../../test/support/processes.ts';
 import { serve } from './remote.mjs';
 
 const START_TIMEOUT_MS = 120_000;

@@ -2,8 +2,8 @@
  * Counts the false alarms of `queueStalled`. Nothing hangs in the traces of real clusters, so every
  * alarm there is false.
  *
- *   node dist/bench/scheduler/count-stalls.js           plays the scenarios, also with only one slot
- *   node dist/bench/scheduler/count-stalls.js FOLDER    plays the traces of bench/scheduler/traces.ts
+ *   node bench/scheduler/count-stalls.ts           plays the scenarios, also with only one slot
+ *   node bench/scheduler/count-stalls.ts FOLDER    plays the traces of bench/scheduler/traces.ts
  */
 
 import { Heap } from '../../src/cluster/state/util/heap.ts';

@@ -1,8 +1,8 @@
 /**
  * Replays production traces over the real `apply` and scheduler, and measures what a pass costs.
  *
- *   node dist/bench/scheduler/main.js --traces FOLDER [--base CLONE] [--seeds 3]
- *                                     [--only fill,arrivals,timeouts,urgent,cost,processes]
+ *   node bench/scheduler/main.ts --traces FOLDER [--base CLONE] [--seeds 3]
+ *                                [--only fill,arrivals,timeouts,urgent,cost,processes]
  *
  * It compares with another build or, without --base, with `placement: 'spread'`. Only a full run
  * writes the result file and the chart.
@@ -22,6 +22,7 @@ import {
   replayArrivals,
 } from '../../test/support/scheduler/replay.ts';
 import { seededRandom } from '../../test/support/seeded-random.ts';
+import { shuffled } from '../../test/support/turns.ts';
 import { replayEasy, withTimeouts } from './easy.ts';
 import { measureSubmits } from './processes.ts';
 import { findMissing, HOW_TO_GET_TRACES, readTraces } from './traces.ts';
@@ -182,12 +183,14 @@ function benchCost(): void {
 
 async function benchProcesses(): Promise<void> {
   progress('processes');
-  const measure = async (root: string): Promise<string> =>
-    (await measureSubmits(resolve(root))).map((ms) => `${number(ms)} ms`).join('; ');
+  const roots = [packageRoot(), ...(values.base === undefined ? [] : [resolve(values.base)])];
+  const cells = ['', ''];
+  for (const [side, root] of shuffled(roots.entries()))
+    cells[side] = (await measureSubmits(root)).map((ms) => `${number(ms)} ms`).join('; ');
+
   rows.push([
     'A real manager, 300 workers: a submit with no backlog; with 10,000 different requests',
-    await measure(packageRoot()),
-    values.base === undefined ? '' : await measure(values.base),
+    ...cells,
   ]);
 }
 

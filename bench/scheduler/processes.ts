@@ -1,21 +1,16 @@
 /** The latency of an unrelated submit at a real manager, without and with a parked backlog. */
-import { join } from 'node:path';
 import { waitFor } from '../../test/support/processes.ts';
 import { series } from '../../test/support/report.ts';
+import { importPackage } from '../support/package.ts';
+import { QuorateProcesses } from '../support/quorate.ts';
 
 const NODES = 300;
 const PENDING = 10_000;
 
 /** Returns the two medians in milliseconds. Manager, client and workers are those of `root`. */
 export async function measureSubmits(root: string): Promise<[empty: number, full: number]> {
-  const { QuorateProcesses }: typeof import('../support/quorate.ts') = await import(
-    join(root, 'dist/bench/support/quorate.js')
-  );
-  const { QuorateClient, Worker }: typeof import('../../src/index.ts') = await import(
-    join(root, 'dist/src/index.js')
-  );
-
-  const cluster = await QuorateProcesses.start({ managers: 1 });
+  const { QuorateClient, Worker } = await importPackage(root, 'index');
+  const cluster = await QuorateProcesses.start({ root, managers: 1 });
   const managers = [...cluster.addresses];
   const client = new QuorateClient({ managers, requestTimeout: '2m' });
 

@@ -1,11 +1,10 @@
 /** The application of bench/aged.ts. Arguments: `fill` or `use`, a build, a directory, tasks. */
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
-import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { startAgent } from '../../src/agent/index.ts';
 import { cpuMs } from '../../test/support/cpu-time.ts';
 import { getAnonymousMiB } from '../../test/support/memory.ts';
+import { importPackage } from './package.ts';
 
 const CALLERS = 256;
 const FAILS_EVERY = 100;
@@ -14,8 +13,8 @@ const [mode, build = '', dataDir = '', count] = process.argv.slice(2);
 const tasks = Number(count);
 const figures: Record<string, number> = {};
 
-const library: { startAgent: typeof startAgent } = await import(join(build, 'dist/lib/agent.js'));
-const agent = await library.startAgent({
+const { startAgent } = await importPackage(build, 'agent');
+const agent = await startAgent({
   dataDir,
   worker: { capacity: { slots: CALLERS } },
   logger: { debug() {}, info() {}, warn() {}, error: console.error },

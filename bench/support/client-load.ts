@@ -2,9 +2,10 @@
  * 64 callers of the typed client's submit(), one process: what a Node application does. Mirrors
  * bench/peers/bullmq.mjs.
  */
-import { QuorateClient } from '../../src/client/index.ts';
+import type * as Quorate from '../../src/client/index.ts';
 import { serve } from '../../test/support/processes.ts';
 import { type LoadResult, percentile } from './http-load.ts';
+import { importMeasured } from './package.ts';
 
 export interface ClientLoad {
   readonly managers: readonly string[];
@@ -14,7 +15,8 @@ export interface ClientLoad {
   readonly token?: string;
 }
 
-let client: QuorateClient | null = null;
+const { QuorateClient } = await importMeasured();
+let client: Quorate.QuorateClient | null = null;
 
 serve<ClientLoad, LoadResult>(async (load) => {
   client ??= new QuorateClient({

@@ -1,8 +1,8 @@
 /** Quorate's side of bench/restate.ts and bench/wakes.ts: workers and callers, in one process. */
-import type * as Quorate from '../../src/index.ts';
 import { cpuMs } from '../../test/support/cpu-time.ts';
 import { serve } from '../../test/support/processes.ts';
 import { type DurableClient, type DurableLoad, HANDLERS, measureLoad } from './durable-loads.ts';
+import { importMeasured } from './package.ts';
 
 export interface DurableRequest {
   readonly managers: readonly string[];
@@ -13,10 +13,7 @@ export interface DurableRequest {
   readonly cpuOf?: readonly number[];
 }
 
-// The argument is the folder of a build, whose library is loaded as an application would load it.
-const { defineHandlers, QuorateClient, Worker }: typeof Quorate = await import(
-  `${process.argv[2]}/dist/lib/index.js`
-);
+const { defineHandlers, QuorateClient, Worker } = await importMeasured();
 
 const handlers = defineHandlers({
   echo: (input: number) => input,

@@ -9,6 +9,7 @@ import { cpuMs } from '../../test/support/cpu-time.ts';
 import { Remote, temporary } from '../../test/support/processes.ts';
 import type { FleetCommand } from './fleet-load.ts';
 import { type LongPass, longPasses } from './long-passes.ts';
+import { findProgram } from './programs.ts';
 
 /** Three managers, by their ids from 1 on. */
 export interface FleetCluster {
@@ -29,7 +30,7 @@ export interface Counts {
 }
 
 /** Flags of Node.js that a manager needs for `Fleet.passes`. */
-export const WATCHED = ['--import', `${import.meta.dirname}/long-passes.js`];
+export const WATCHED = ['--import', findProgram('long-passes.ts')];
 process.env['LONG_PASSES'] = join(temporary('passes'), 'long');
 
 /** Workers in one process: each has three connections, and a process may open some 20,000 files. */
@@ -72,7 +73,7 @@ export class Fleet {
       const load = new Remote<FleetCommand, number>(process.execPath, [
         ...WATCHED,
         '--max-semi-space-size=64',
-        `${import.meta.dirname}/fleet-load.js`,
+        findProgram('fleet-load.ts'),
       ]);
       this.#loads.push(load);
       const share = Math.ceil(workers / processes);

@@ -2,10 +2,10 @@
  * 50 connected workers with no-op handlers, and the callers that submit to them, in one process.
  * The workers stay connected from window to window.
  */
-import { QuorateClient } from '../../src/client/index.ts';
-import { defineHandlers, Worker } from '../../src/worker/index.ts';
+import type * as Quorate from '../../src/client/index.ts';
 import { serve } from '../../test/support/processes.ts';
 import { type Arrivals, type Pickup, Pickups } from './latency.ts';
+import { importMeasured } from './package.ts';
 
 export interface PickupLoad extends Arrivals {
   readonly managers: readonly string[];
@@ -14,10 +14,17 @@ export interface PickupLoad extends Arrivals {
   readonly token?: string;
 }
 
-const pickups = new Pickups();
-let client: Promise<QuorateClient> | null = null;
+const { defineHandlers, QuorateClient, Worker } = await importMeasured();
 
-async function connect({ managers, workers, slots, token }: PickupLoad): Promise<QuorateClient> {
+const pickups = new Pickups();
+let client: Promise<Quorate.QuorateClient> | null = null;
+
+async function connect({
+  managers,
+  workers,
+  slots,
+  token,
+}: PickupLoad): Promise<Quorate.QuorateClient> {
   const access = { managers: [...managers], ...(token === undefined ? {} : { token }) };
   const fleet = Array.from(
     { length: workers },

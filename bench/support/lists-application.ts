@@ -4,10 +4,10 @@
  * first 20 tasks. Arguments: `fill` or `use`, a build, a directory, tasks.
  */
 import assert from 'node:assert/strict';
-import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { TaskFilter } from '../../src/client/index.ts';
 import { getAnonymousMiB } from '../../test/support/memory.ts';
+import { importPackage } from './package.ts';
 
 const SLOTS = 2000;
 const FAILS_EVERY = 100;
@@ -20,12 +20,8 @@ const tasks = Number(count);
 const customers = tasks / FEW;
 const figures: Record<string, number> = {};
 
-const { startAgent }: typeof import('../../src/agent/index.ts') = await import(
-  join(build, 'dist/lib/agent.js')
-);
-const { QuorateClient, Worker }: typeof import('../../src/index.ts') = await import(
-  join(build, 'dist/lib/index.js')
-);
+const { startAgent } = await importPackage(build, 'agent');
+const { QuorateClient, Worker } = await importPackage(build, 'index');
 const logger = { debug() {}, info() {}, warn() {}, error: console.error };
 const agent = await startAgent({ dataDir, logger, handlers: { unused: async () => {} } });
 const access = { managers: [agent.address], ...(agent.token && { token: agent.token }) };

@@ -1,7 +1,7 @@
 /** The workers and callers of bench/payloads.ts, in one process. */
-import { QuorateClient } from '../../src/client/index.ts';
-import { defineHandlers, Worker } from '../../src/worker/index.ts';
+import type * as Quorate from '../../src/client/index.ts';
 import { serve, waitFor } from '../../test/support/processes.ts';
+import { importMeasured } from './package.ts';
 import { type Completed, type PayloadWindow, runWindow, SLOTS, WORKERS } from './payload.ts';
 
 export interface PayloadLoad extends PayloadWindow {
@@ -9,7 +9,9 @@ export interface PayloadLoad extends PayloadWindow {
   readonly token?: string;
 }
 
-async function connect({ managers, token }: PayloadLoad): Promise<QuorateClient> {
+const { defineHandlers, QuorateClient, Worker } = await importMeasured();
+
+async function connect({ managers, token }: PayloadLoad): Promise<Quorate.QuorateClient> {
   const access = { managers: [...managers], ...(token === undefined ? {} : { token }) };
   await Promise.all(
     Array.from({ length: WORKERS }, (_, at) =>
@@ -26,24 +28,22 @@ async function connect({ managers, token }: PayloadLoad): Promise<QuorateClient>
   return new QuorateClient(access);
 }
 
-let connected: QuorateClient | null = null;
+let connected: Quorate.QuorateClient | null = null;
 
 serve<PayloadLoad, Completed>(async (load) => {
   connected ??= await connect(load);
   const client = connected;
   const countSucceeded = async (): Promise<number> => (await client.cluster.get()).tasks.succeeded;
   const before = await countSucceeded();
-  return runWindow(
-    load,
-    (id, input) =>
-      load.type === 'run'
-        ? client.run('count', input, { id })
-        : client.submit('count', input, { id }),
-    (tasks) =>
+  return runWindow(load, {
+    submit: (id, input) => client.submit('count', input, { id }),
+    submitMany: (ids, input) => client.submitMany(ids.map((id) => ({ id, name: 'count', input }))),
+    run: (id, input) => client.run('count', input, { id }),
+    drain: (tasks) =>
       waitFor(
         'all tasks completed',
         async () => ((await countSucceeded()) - before >= tasks ? true : null),
         60_000,
       ),
-  );
+  });
 });

@@ -14,10 +14,25 @@ export const createInput = (bytes: number): object => ({
   })),
 });
 
+/** As many floats as an embedding has. Most of them have 16 or 17 digits. */
+export const createFloats = (): object => ({
+  rows: Array.from({ length: 1536 }, () => Math.random() * 2 - 1),
+});
+
+/** What a system does for a caller. */
+export interface Calls {
+  submit(id: string, input: object): Promise<unknown>;
+  submitMany(ids: readonly string[], input: object): Promise<unknown>;
+  /** Submits a task, and waits for its result. */
+  run(id: string, input: object): Promise<unknown>;
+  /** Waits until this many tasks of the window are complete. */
+  drain(tasks: number): Promise<unknown>;
+}
+
 export interface PayloadWindow {
-  /** lifecycle: submits, and waits for all at the end. run: each caller waits for its result. */
-  readonly type: 'lifecycle' | 'run';
-  readonly inputBytes: number;
+  readonly call: 'submit' | 'submitMany' | 'run';
+  /** The bytes of an input that consists of rows, or `floats`. */
+  readonly input: number | 'floats';
   readonly callers: number;
   /** How long the callers begin new tasks. */
   readonly seconds: number;
@@ -31,23 +46,31 @@ export interface Completed {
 
 export const WORKERS = 4;
 export const SLOTS = 25;
+const ARRAY_TASKS = 100;
 
-/** Calls `call` in closed loops, then waits for `drain`, which gets the number of calls. */
-export async function runWindow(
-  { inputBytes, callers, seconds, tag }: PayloadWindow,
-  call: (id: string, input: object) => Promise<unknown>,
-  drain: (tasks: number) => Promise<unknown>,
-): Promise<Completed> {
+/** Each caller makes one call after another. The window ends when all their tasks are complete. */
+export async function runWindow(window: PayloadWindow, calls: Calls): Promise<Completed> {
+  const { call, input, callers, seconds, tag } = window;
   // Made beforehand, because making an input costs as much as sending it.
-  const inputs = Array.from({ length: 64 }, () => createInput(inputBytes));
-  const startedAt = performance.now();
+  const inputs = Array.from({ length: 64 }, () =>
+    input === 'floats' ? createFloats() : createInput(input),
+  );
+
   let tasks = 0;
+  const nextId = (): string => `${tag}-${tasks++}`;
+  function callOnce(): Promise<unknown> {
+    const value = inputs[tasks % inputs.length] as object;
+    if (call === 'submitMany')
+      return calls.submitMany(Array.from({ length: ARRAY_TASKS }, nextId), value);
+    return calls[call](nextId(), value);
+  }
+
+  const startedAt = performance.now();
   await Promise.all(
     Array.from({ length: callers }, async () => {
-      while (performance.now() < startedAt + seconds * 1000)
-        await call(`${tag}-${tasks++}`, inputs[tasks % inputs.length] as object);
+      while (performance.now() < startedAt + seconds * 1000) await callOnce();
     }),
   );
-  await drain(tasks);
+  await calls.drain(tasks);
   return { tasks, seconds: (performance.now() - startedAt) / 1000 };
 }

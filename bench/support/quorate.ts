@@ -5,7 +5,9 @@ import { createHttpTransport } from '../../src/client/transport/http-call.ts';
 import { DEFAULT_LIMITS } from '../../src/manager/shared/config.ts';
 import type { Transport } from '../../src/protocol/transport.ts';
 import { LocalCluster } from '../../test/support/local-cluster.ts';
+import { packageRoot } from '../../test/support/package-root.ts';
 import { remove, temporary, waitFor } from '../../test/support/processes.ts';
+import { findCommand } from './package.ts';
 
 export async function getJson(url: string): Promise<unknown> {
   const response = await request(url, { headersTimeout: 2000, bodyTimeout: 2000 });
@@ -24,7 +26,9 @@ const PRODUCTION_FLAGS = [
   String(DEFAULT_LIMITS.maxReserveBytes),
 ];
 
-/** Benchmarks also load this class from other builds, so its methods must stay compatible. */
+/** For loads that wait until the cluster has counted their tasks, because a purge lowers that count. */
+export const KEEP_ALL_TASKS = ['--max-finished-tasks', '100000000'];
+
 export class QuorateProcesses {
   readonly local: LocalCluster;
   readonly addresses: readonly string[];
@@ -45,6 +49,8 @@ export class QuorateProcesses {
 
   static async start(options: {
     readonly managers: number;
+    /** The build whose package runs the managers, and the workers of `local`. Default: this one. */
+    readonly root?: string;
     /** With TLS and tokens. */
     readonly tls?: boolean;
     readonly flags?: readonly string[];
@@ -53,11 +59,13 @@ export class QuorateProcesses {
     readonly hasDefaultLimits?: boolean;
   }): Promise<QuorateProcesses> {
     const { managers, tls = false, flags = [], nodeFlags = [], hasDefaultLimits = false } = options;
+    const command = findCommand(options.root ?? packageRoot());
     const directory = temporary('bench');
     const local = await LocalCluster.start({
       managers,
       workers: [],
       directory,
+      mainOf: () => command,
       ...(tls ? {} : { plainText: 'the systems that it is compared with have no TLS' }),
       managerArgs: [...PRODUCTION_FLAGS, ...flags],
       nodeArgs: [...(hasDefaultLimits ? [] : [LARGE_HEAP]), ...nodeFlags],

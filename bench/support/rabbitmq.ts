@@ -18,6 +18,7 @@ import { installed } from './etcd.ts';
 export interface RabbitMq {
   /** The AMQP port of each node. */
   readonly ports: readonly number[];
+  readonly pids: readonly number[];
   readonly stop: () => Promise<void>;
 }
 
@@ -57,6 +58,7 @@ export async function startRabbitMq(): Promise<RabbitMq | null> {
 
   return {
     ports: nodes.map(({ amqp }) => amqp),
+    pids: nodes.map(({ started }) => started.child.pid as number),
     async stop() {
       // The nodes end first, because a node that misses its epmd starts another one.
       await Promise.all(nodes.map(({ started }) => end(started, 'SIGKILL')));

@@ -2,13 +2,13 @@
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { readFileSync } from 'node:fs';
-import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Agent, startAgent } from '../../src/agent/index.ts';
+import type { Agent } from '../../src/agent/index.ts';
 import type { Handlers } from '../../src/worker/index.ts';
 import { cpuMs } from '../../test/support/cpu-time.ts';
 import { getAnonymousMiB } from '../../test/support/memory.ts';
 import { serve } from '../../test/support/processes.ts';
+import { importPackage } from './package.ts';
 
 /**
  * An order has four steps of 600 bytes. A document has two steps and a result of 16 KiB each. The
@@ -138,10 +138,8 @@ function getReadMiB(): number {
 let running: Agent | undefined;
 
 async function start(request: Request): Promise<Figures> {
-  const library: { startAgent: typeof startAgent } = await import(
-    join(request.build, 'dist/lib/agent.js')
-  );
-  const agent = await library.startAgent({
+  const { startAgent } = await importPackage(request.build, 'agent');
+  const agent = await startAgent({
     dataDir: request.directory,
     handlers,
     worker: { capacity: { slots: 100 } },

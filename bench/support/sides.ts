@@ -1,11 +1,9 @@
 /**
  * Compares two clusters in interleaved windows of the same run. Each has its own load generator.
- * Their order alternates each round, and each window starts on an idle machine.
+ * Their order is shuffled in each round, and each window starts on an idle machine.
  */
-import { join } from 'node:path';
 import { cpuMs } from '../../test/support/cpu-time.ts';
-import type { LocalCluster } from '../../test/support/local-cluster.ts';
-import { Remote } from '../../test/support/processes.ts';
+import type { Remote } from '../../test/support/processes.ts';
 import {
   number,
   printTable,
@@ -16,36 +14,28 @@ import {
   spread,
 } from '../../test/support/report.ts';
 import { atRest } from '../../test/support/stolen.ts';
+import { shuffled, warmUp } from '../../test/support/turns.ts';
 import type { ClientLoad } from './client-load.ts';
 import type { HttpLoad, LoadResult } from './http-load.ts';
 import type { Pickup } from './latency.ts';
 import type { PickupLoad } from './latency-load.ts';
+import { importPackage } from './package.ts';
+import { startLoad } from './programs.ts';
+import { KEEP_ALL_TASKS, QuorateProcesses } from './quorate.ts';
 import type { Fleet } from './worker-fleet.ts';
 
 /** One side of the comparison. */
 export interface BenchTarget {
   readonly name: string;
-  /** The folder of its build, whose client and workers make the load. */
+  /** The folder of its build, whose package has the managers, the client and the workers. */
   readonly root: string;
-  readonly start: () => Promise<BenchCluster>;
-}
-
-/** Three managers. */
-export interface BenchCluster {
-  readonly addresses: readonly string[];
-  /** Absent if the managers require no token. */
-  readonly token?: string;
-  /** Starts workers for the load `programs`. Absent if the managers run elsewhere. */
-  readonly local?: LocalCluster;
-  pid(id: number): number;
-  leader(): Promise<{ readonly address: string }>;
-  stop(): Promise<void>;
 }
 
 export interface Rounds {
   readonly load: string;
   readonly rounds: number;
   readonly warm: number;
+  readonly warmSeconds: number;
   readonly seconds: number;
 }
 
@@ -70,32 +60,23 @@ interface Load {
   readonly end: () => Promise<void>;
 }
 
-const pass = ({ token }: BenchCluster): { readonly token?: string } =>
-  token === undefined ? {} : { token };
-
-/**
- * Uses that build's own load generator, because the client and the workers are part of the
- * comparison.
- */
 function generator<Request, Reply>(
   root: string,
   name: string,
 ): { readonly remote: Remote<Request, Reply>; readonly pid: number; readonly end: Load['end'] } {
-  const remote = new Remote<Request, Reply>(process.execPath, [script(root, name)]);
+  const remote = startLoad<Request, Reply>(name, root);
   return { remote, pid: remote.started.child.pid as number, end: () => remote.end() };
 }
-export const script = (root: string, name: string): string =>
-  join(root, 'dist', 'bench', 'support', name);
 
 function http(
   root: string,
-  quorate: BenchCluster,
+  quorate: QuorateProcesses,
   name: string,
   seconds: number,
   clients: number,
   batch: number,
 ): Load {
-  const { remote, pid, end } = generator<HttpLoad, LoadResult>(root, 'http-load.js');
+  const { remote, pid, end } = generator<HttpLoad, LoadResult>(root, 'http-load.ts');
   const kind = batch === 1 ? 'quorate' : 'quorateArray';
   const run = async (tag: string): Promise<Measured> =>
     remote.ask({
@@ -105,22 +86,22 @@ function http(
       seconds,
       batch,
       tag,
-      ...pass(quorate),
     });
   return { pid, windows: { [name]: run }, end };
 }
 
 /** Programs run on two workers with 16 slots each. The managers' own build starts those workers. */
-function programs(local: LocalCluster | undefined, seconds: number): Load {
-  if (local === undefined) throw new Error('the load programs needs a local cluster');
+async function programs(root: string, { local }: QuorateProcesses, seconds: number): Promise<Load> {
+  const { QuorateClient } = await importPackage(root, 'client');
+  const client = new QuorateClient({ managers: local.addresses });
   const workers = ['one', 'two'].map((node) => local.startWorker(node, ['--slots', '16']));
   const count = Math.ceil(seconds * 100);
   const runAll = (argv: [string, ...string[]]) => async (tag: string) => {
     await Promise.all(workers.map(({ ready }) => ready));
     const id = `${tag}-${argv.length}`;
     const startedAt = performance.now();
-    await local.client.submit({ id, run: { type: 'exec', argv }, array: { from: 1, to: count } });
-    const { state } = await local.client.waitFor(id);
+    await client.submit({ id, run: { type: 'exec', argv }, array: { from: 1, to: count } });
+    const { state } = await client.waitFor(id);
     if (state !== 'succeeded') throw new Error(`the programs of ${id} are ${state}`);
     const took = (performance.now() - startedAt) / 1000;
     return { operations: count, seconds: took, p50Ms: Number.NaN, p99Ms: Number.NaN };
@@ -132,20 +113,23 @@ function programs(local: LocalCluster | undefined, seconds: number): Load {
       'programs without output': runAll(['/bin/true']),
       'programs that print 1,000 lines': runAll(['/usr/bin/seq', '1000']),
     },
-    end: async () => {},
+    end: () => client.close(),
   };
 }
 
 export const LOADS: {
-  readonly [name: string]: (root: string, quorate: BenchCluster, seconds: number) => Load;
+  readonly [name: string]: (
+    root: string,
+    quorate: QuorateProcesses,
+    seconds: number,
+  ) => Load | Promise<Load>;
 } = {
   submit: (root, quorate, seconds) => {
-    const { remote, pid, end } = generator<ClientLoad, LoadResult>(root, 'client-load.js');
+    const { remote, pid, end } = generator<ClientLoad, LoadResult>(root, 'client-load.ts');
     return {
       pid,
       windows: {
-        submit: (tag) =>
-          remote.ask({ managers: quorate.addresses, callers: 64, seconds, tag, ...pass(quorate) }),
+        submit: (tag) => remote.ask({ managers: quorate.addresses, callers: 64, seconds, tag }),
       },
       end,
     };
@@ -155,7 +139,7 @@ export const LOADS: {
   lifecycle: (root, quorate, seconds) => {
     const { remote, pid, end } = generator<Fleet, { tasks: number; seconds: number }>(
       root,
-      'worker-fleet.js',
+      'worker-fleet.ts',
     );
     const run = async (tag: string): Promise<Measured> => {
       const took = await remote.ask({
@@ -166,7 +150,6 @@ export const LOADS: {
         callers: 4,
         batch: 100,
         tag,
-        ...pass(quorate),
       });
       return {
         operations: took.tasks,
@@ -177,9 +160,9 @@ export const LOADS: {
     };
     return { pid, windows: { lifecycle: run }, end };
   },
-  programs: (_, quorate, seconds) => programs(quorate.local, seconds),
+  programs,
   pickup: (root, quorate, seconds) => {
-    const { remote, pid, end } = generator<PickupLoad, Pickup>(root, 'latency-load.js');
+    const { remote, pid, end } = generator<PickupLoad, Pickup>(root, 'latency-load.ts');
     const of = (pattern: PickupLoad['pattern']) => (tag: string) =>
       remote.ask({
         managers: quorate.addresses,
@@ -199,14 +182,15 @@ export const LOADS: {
     };
   },
 };
+
 class Side {
   readonly name: string;
   readonly windows: readonly string[];
   readonly #samples: { readonly [window: string]: Sample[] };
-  readonly #quorate: BenchCluster;
+  readonly #quorate: QuorateProcesses;
   readonly #load: Load;
 
-  private constructor(name: string, quorate: BenchCluster, load: Load) {
+  private constructor(name: string, quorate: QuorateProcesses, load: Load) {
     this.name = name;
     this.#quorate = quorate;
     this.#load = load;
@@ -215,12 +199,16 @@ class Side {
   }
 
   static async start(
-    { name, root, start }: BenchTarget,
+    { name, root }: BenchTarget,
     load: (typeof LOADS)[string],
     seconds: number,
   ): Promise<Side> {
-    const quorate = await start();
-    return new Side(name, quorate, load(root, quorate, seconds));
+    const quorate = await QuorateProcesses.start({ root, managers: 3, flags: KEEP_ALL_TASKS });
+    return new Side(name, quorate, await load(root, quorate, seconds));
+  }
+
+  async warmUp(tag: string): Promise<void> {
+    for (const window of Object.values(this.#load.windows)) await window(tag);
   }
 
   async run(window: string, tag: string, counts: boolean): Promise<void> {
@@ -264,7 +252,7 @@ class Side {
  */
 export async function compare(
   contestants: readonly [BenchTarget, BenchTarget],
-  { load, rounds, warm, seconds }: Rounds,
+  { load, rounds, warm, warmSeconds, seconds }: Rounds,
 ): Promise<Record<string, Series>> {
   const loadOf = LOADS[load] as (typeof LOADS)[string];
   const compared = load === 'pickup' ? ('p50Ms' as const) : ('rate' as const);
@@ -274,15 +262,15 @@ export async function compare(
   ] as const;
 
   try {
+    await warmUp(sides, warmSeconds, (side, round) => side.warmUp(`w${round}`));
     for (let round = 1 - warm; round <= rounds; round += 1) {
       progress(
         round > 0
           ? `${load}: round ${round}/${rounds}`
           : `${load}: warming up ${round + warm}/${warm}`,
       );
-      const order = round % 2 === 0 ? sides : [sides[1], sides[0]];
       for (const window of sides[0].windows)
-        for (const side of order) await side.run(window, `r${round + warm}`, round > 0);
+        for (const side of shuffled(sides)) await side.run(window, `r${round + warm}`, round > 0);
     }
   } finally {
     progress('');

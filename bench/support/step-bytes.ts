@@ -1,11 +1,11 @@
 /** The bytes that one manager writes for handlers with steps. */
 import { randomBytes } from 'node:crypto';
 import { readFileSync } from 'node:fs';
-import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import type { HandlerContext } from '../../src/index.ts';
 import type { Load } from '../../test/support/step-loads.ts';
-import { script } from './sides.ts';
+import { importPackage } from './package.ts';
+import { QuorateProcesses } from './quorate.ts';
 
 export interface Written {
   /** What reached the disk. Each sync costs at least one page. */
@@ -25,9 +25,8 @@ export async function measureStepBytes(
   root: string,
   sleepMs: number,
 ): Promise<Record<Load, Written>> {
-  const launcher: typeof import('./quorate.ts') = await import(script(root, 'quorate.js'));
-  const sdk: typeof import('../../src/index.ts') = await import(join(root, 'dist/src/index.js'));
-  const cluster = await launcher.QuorateProcesses.start({ managers: 1 });
+  const sdk = await importPackage(root, 'index');
+  const cluster = await QuorateProcesses.start({ root, managers: 1 });
 
   const results = {} as Record<Load, Written>;
   async function readCounters(): Promise<Written> {
@@ -76,7 +75,7 @@ export async function measureStepBytes(
     exec: false,
     dataDir: null,
   });
-  const { client } = cluster.local;
+  const client = new sdk.QuorateClient({ managers });
 
   try {
     await worker.start();
@@ -93,6 +92,7 @@ export async function measureStepBytes(
     return results;
   } finally {
     await worker.close();
+    await client.close();
     await cluster.stop();
   }
 }

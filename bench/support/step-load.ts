@@ -1,7 +1,7 @@
 /** A worker and its callers, in one process as in bench/peers/dbos.mjs. */
-import { QuorateClient } from '../../src/client/index.ts';
-import { defineHandlers, Worker } from '../../src/worker/index.ts';
+import type * as Quorate from '../../src/client/index.ts';
 import { serve } from '../../test/support/processes.ts';
+import { importMeasured } from './package.ts';
 
 export interface StepLoad {
   /** Callers, each of which starts a task, waits for its result, and starts the next. */
@@ -19,6 +19,8 @@ export interface StepTiming {
   readonly commits?: number;
 }
 
+const { defineHandlers, QuorateClient, Worker } = await importMeasured();
+
 const handlers = defineHandlers({
   async chain(steps: number, { step }) {
     let sum = 0;
@@ -26,7 +28,7 @@ const handlers = defineHandlers({
     return sum;
   },
 });
-let connected: QuorateClient<typeof handlers> | null = null;
+let connected: Quorate.QuorateClient<typeof handlers> | null = null;
 
 serve<StepLoad & { managers: string[] }, StepTiming>(async ({ managers, ...load }) => {
   if (connected === null) {

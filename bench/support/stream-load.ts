@@ -5,11 +5,10 @@
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { EventEmitter, once } from 'node:events';
-import { join } from 'node:path';
 import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises';
-import type * as Quorate from '../../src/index.ts';
 import { silentLogger } from '../../src/shared/logger.ts';
 import { serve, waitFor } from '../../test/support/processes.ts';
+import { importPackage } from './package.ts';
 
 /** With `polling`, each page polls its task's progress and checkpoints instead of a stream. */
 export type Method = 'streams' | 'polling';
@@ -43,7 +42,7 @@ const CHAT_MESSAGES = 3;
 const COMPUTE_SLICE_MS = 5;
 
 const [method, build, ...managers] = process.argv.slice(2) as [Method, string, ...string[]];
-const quorate: typeof Quorate = await import(join(build, 'dist/src/index.js'));
+const quorate = await importPackage(build, 'index');
 let client = new quorate.QuorateClient({ managers });
 let delays: number[] = [];
 let readers: Promise<void>[] = [];
@@ -207,7 +206,7 @@ serve<Request, number[]>(async (request) => {
       while (delays.length < request.chunks) await once(pageEvents, 'chunk');
       return [];
     case 'startAgent': {
-      const { startAgent } = await import(join(build, 'dist/lib/agent.js'));
+      const { startAgent } = await importPackage(build, 'agent');
       ({ client } = await startAgent({ dataDir: request.dataDir, handlers }));
       return [];
     }

@@ -1,8 +1,6 @@
 /** The application of bench/waiting.ts. Arguments: one of MODES, a build, a directory, tasks. */
 import assert from 'node:assert/strict';
-import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
-import type { startAgent } from '../../src/agent/index.ts';
 import { cpuMs } from '../../test/support/cpu-time.ts';
 import { getAnonymousMiB } from '../../test/support/memory.ts';
 import {
@@ -12,6 +10,7 @@ import {
   scatter,
   submitOrders,
 } from '../../test/support/reminders.ts';
+import { importPackage } from './package.ts';
 
 /** A manager shrinks its heap after five to ten seconds at rest. */
 const REST_MS = 14_000;
@@ -22,8 +21,8 @@ const tasks = Number(count);
 const toDelay = (order: number): number => DAY_MS + scatter(order, 29 * DAY_MS);
 let [awake, done] = [0, 0];
 
-const library: { startAgent: typeof startAgent } = await import(join(build, 'dist/lib/agent.js'));
-const agent = await library.startAgent({
+const { startAgent } = await importPackage(build, 'agent');
+const agent = await startAgent({
   dataDir,
   worker: { capacity: { slots: CALLERS } },
   logger: { debug() {}, info() {}, warn() {}, error: console.error },

@@ -1,18 +1,13 @@
 /**
  * Many workers with no-op handlers in one process, as BullMQ's workers are in
- * bench/peers/bullmq.mjs; it also submits. An argument names the folder of another build, whose
- * client and workers it then uses.
+ * bench/peers/bullmq.mjs; it also submits.
  */
-import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { pathToFileURL } from 'node:url';
-import type * as ClientModule from '../../src/client/index.ts';
 import type * as WorkerModule from '../../src/worker/index.ts';
-import { packageRoot } from '../../test/support/package-root.ts';
 import { serve, waitFor } from '../../test/support/processes.ts';
+import { importMeasured } from './package.ts';
 
-const load = (path: string) =>
-  import(pathToFileURL(join(process.argv[2] ?? packageRoot(), 'dist/src', path)).href);
+const { defineHandlers, QuorateClient, Worker } = await importMeasured();
 
 export interface Fleet {
   readonly managers: readonly string[];
@@ -43,7 +38,6 @@ let standing: { readonly key: string; readonly workers: readonly WorkerModule.Wo
   null;
 
 async function stand({ managers, workers, slots, waitMs, token }: Fleet): Promise<void> {
-  const { defineHandlers, Worker }: typeof WorkerModule = await load('worker/index.js');
   const key = JSON.stringify([managers, workers, slots, waitMs]);
   if (standing?.key === key) return;
 
@@ -67,7 +61,6 @@ async function stand({ managers, workers, slots, waitMs, token }: Fleet): Promis
 }
 
 serve<Fleet, FleetTiming>(async (fleet) => {
-  const { QuorateClient }: typeof ClientModule = await load('client/index.js');
   const client = new QuorateClient({
     managers: [...fleet.managers],
     requestTimeout: 60_000,

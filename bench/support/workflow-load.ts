@@ -1,7 +1,7 @@
 /** Workers with no-op handlers and a client, in one process as in bench/peers/bullmq.mjs. */
-import { QuorateClient } from '../../src/client/index.ts';
-import { defineHandlers, Worker } from '../../src/worker/index.ts';
+import type * as Quorate from '../../src/client/index.ts';
 import { serve } from '../../test/support/processes.ts';
+import { importMeasured } from './package.ts';
 
 export interface WorkflowLoad {
   /** fanIn: one task that reads the results of `tasks` others. chain: one after another. */
@@ -21,11 +21,13 @@ export interface WorkflowTiming {
   readonly commits?: number;
 }
 
+const { defineHandlers, QuorateClient, Worker } = await importMeasured();
+
 const handlers = defineHandlers({
   noop: async () => 1,
   merge: async (_, { results }) => (await results()).length,
 });
-let client: QuorateClient | null = null;
+let client: Quorate.QuorateClient | null = null;
 
 serve<WorkflowLoad & { managers: string[] }, WorkflowTiming>(async (load) => {
   const { managers, shape, tasks, tag, slots } = load;

@@ -1,13 +1,13 @@
 /** Three managers of any build on one core, with their workers on another core. */
 import { execFileSync } from 'node:child_process';
-import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Agent } from 'undici';
 import { Remote } from '../../../test/support/processes.ts';
 import { limitCpu } from '../cpu-limit.ts';
 import { findLongestStallMs, WATCHED } from '../fleet.ts';
 import type { FleetCommand } from '../fleet-load.ts';
-import { script } from '../sides.ts';
+import { importPackage } from '../package.ts';
+import { QuorateProcesses } from '../quorate.ts';
 
 const MANAGER_CORE = 0;
 const LOAD_CORE = 1;
@@ -20,19 +20,16 @@ function pinToCore(pid: number, core: number): void {
   execFileSync('taskset', ['--all-tasks', '--pid', '--cpu-list', String(core), String(pid)]);
 }
 
-/** The cluster runs until this process exits. `fleet.script` is a program like fleet-load.ts. */
+/**
+ * The cluster runs until this process exits. `fleet.script` is a program like fleet-load.ts,
+ * and has the same workers for every build.
+ */
 export async function startCluster(
   root: string,
   fleet: { readonly script: string; readonly workers: number; readonly slots: number },
 ) {
-  const { QuorateProcesses }: typeof import('../quorate.ts') = await import(
-    script(root, 'quorate.js')
-  );
-  const { QuorateClient }: typeof import('../../../src/client/index.ts') = await import(
-    join(root, 'dist/lib/client.js')
-  );
-
-  const processes = await QuorateProcesses.start({ managers: 3 });
+  const { QuorateClient } = await importPackage(root, 'client');
+  const processes = await QuorateProcesses.start({ root, managers: 3 });
   const managers = [...processes.addresses];
   const pids = [1, 2, 3].map((id) => processes.pid(id));
   for (const pid of pids) pinToCore(pid, MANAGER_CORE);

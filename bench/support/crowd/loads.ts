@@ -5,7 +5,7 @@ import { routes } from '../../../src/protocol/routes.ts';
 import { serve } from '../../../test/support/processes.ts';
 import { series } from '../../../test/support/report.ts';
 import { MAX_STALL_MS } from '../fleet.ts';
-import { script } from '../sides.ts';
+import { findProgram } from '../programs.ts';
 import { type CrowdCluster, POLL_MS, startCluster } from './cluster.ts';
 
 export interface Trial {
@@ -77,7 +77,7 @@ function repeat(loops: number, call: () => Promise<unknown>): () => Promise<unkn
 }
 
 const startSmallCluster = (root: string): Promise<CrowdCluster> =>
-  startCluster(root, { script: script(root, 'fleet-load.js'), workers: 10, slots: 50 });
+  startCluster(root, { script: findProgram('fleet-load.ts'), workers: 10, slots: 50 });
 
 /** Submits over plain HTTP, and resolves with the status. */
 async function post(pool: Pool, signal: AbortSignal | null = null): Promise<number> {
@@ -190,7 +190,7 @@ async function callers(trial: Trial): Promise<Figures> {
 
 /** Thousands of stand-ins for workers complete a steady load, during which the leader is killed. */
 async function fleet({ root, workers, warmTasks, windowMs }: Trial): Promise<Figures> {
-  const standIns = `${import.meta.dirname}/stand-ins.js`;
+  const standIns = findProgram('crowd/stand-ins.ts');
   const cluster = await startCluster(root, { script: standIns, workers, slots: 10 });
   const client = cluster.createClient('120s');
 

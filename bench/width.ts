@@ -1,10 +1,11 @@
 /**
  * Everyday jobs through the SDK, Python, the command line and HTTP. Each job is timed beside a
  * yardstick, which is BullMQ, a plain program, or Quorate's own fastest interface for that job.
+ * A command's yardstick is a new process that imports BullMQ, if BullMQ can do that job.
  * Each group of rows has new clusters. This needs Linux, python3, openssl and redis-server.
  *
- *   node dist/bench/width.js [--base BUILD] [--groups bulk,logs] [--only PATTERN] [--rounds 3]
- *                            [--managers 1] [--scales 1] [--write]
+ *   node bench/width.ts [--base BUILD] [--groups bulk,logs] [--only PATTERN] [--rounds 3]
+ *                       [--managers 1] [--scales 1] [--write]
  *
  * `--scales 1,3` measures the rows with their inputs at each of these sizes, and lists the rows
  * whose time grows faster than their input.

@@ -10,7 +10,7 @@ import { freePorts, remove, temporary } from '../../test/support/processes.ts';
 import { type Redis, startRedis } from '../support/redis.ts';
 import { type Order, order, times, until } from './rows.ts';
 
-// The peers' packages are not installed when this file is compiled, so it declares what it uses.
+// The peers' packages are not installed when types are checked, so this file declares what it uses.
 interface Closable extends EventEmitter {
   close(): Promise<void>;
 }
@@ -18,8 +18,6 @@ interface Closable extends EventEmitter {
 export interface Job {
   readonly data: Order;
   log(line: string): Promise<unknown>;
-  remove(): Promise<void>;
-  retry(): Promise<void>;
   updateProgress(progress: number): Promise<void>;
   waitUntilFinished(events: QueueEvents): Promise<unknown>;
 }
@@ -70,6 +68,17 @@ interface Library {
 
 export const PEERS_FOLDER = join(packageRoot(), 'bench/peers');
 const loadPeer = createRequire(join(PEERS_FOLDER, 'package.json'));
+
+/** The text of a program that does a command's job. It must run in PEERS_FOLDER. */
+export const writeProgram = (queue: string, code: string, connection: object): string => `
+import { readFileSync, writeSync } from 'node:fs';
+import { FlowProducer, Queue, QueueEvents } from 'bullmq';
+const connection = ${JSON.stringify(connection)};
+const queue = new Queue(${JSON.stringify(queue)}, { connection });
+const toLine = (item) => (typeof item === 'string' ? item : JSON.stringify(item)) + '\\n';
+const print = (items) => writeSync(1, items.map(toLine).join(''));
+${code}
+await queue.close();`;
 
 export class Bull {
   readonly connection: object;

@@ -1,8 +1,10 @@
-/** Measures the rows of one group, with the builds and the yardsticks taking turns. */
+/** Measures the rows of one group, with the builds and the yardsticks in a shuffled order. */
 import { treeCpuMs } from '../../test/support/cpu-time.ts';
 import { progress } from '../../test/support/report.ts';
-import { Bull } from './bull.ts';
-import { type Group, type Measure, OwnTime, type Row, type Time, type Yardstick } from './rows.ts';
+import { shuffled } from '../../test/support/turns.ts';
+import { Bull, PEERS_FOLDER, writeProgram } from './bull.ts';
+import type { Group } from './group.ts';
+import { type Measure, OwnTime, type Row, type Time, type Yardstick } from './rows.ts';
 import { Site } from './site.ts';
 
 export interface Sample {
@@ -58,7 +60,13 @@ export async function measureGroup(group: Group, plan: Plan): Promise<MeasuredRo
   async function prepare(root: string): Promise<Row[]> {
     const site = await Site.start(root, plan.managers);
     sites.push(site);
-    const rows = await group({ site, bull, scaled: (size) => Math.ceil(size * plan.scale) });
+    const rows = await group({
+      site,
+      bull,
+      scaled: (size) => Math.ceil(size * plan.scale),
+      runBullProgram: (queue, code, connection = bull.connection) =>
+        site.node(writeProgram(queue, code, connection), { cwd: PEERS_FOLDER }),
+    });
     return rows.filter(([title]) => plan.only.test(title));
   }
 
@@ -80,14 +88,17 @@ export async function measureGroup(group: Group, plan: Plan): Promise<MeasuredRo
       const result = measured[at] as MeasuredRow;
       progress(`round ${round + 1}: ${title}`);
 
-      const isBaseFirst = round % 2 === 0;
-      if (isBaseFirst) await sampleBase(baseRows[at], result.base);
-      result.own.push(await sample(measure));
-      if (!isBaseFirst) await sampleBase(baseRows[at], result.base);
-
-      const ofYardstick = ofYardsticks.get(yardstick) ?? (await sample(yardstick.measure));
-      ofYardsticks.set(yardstick, ofYardstick);
-      result.yardstick.push(ofYardstick);
+      const sampleYardstick = async (): Promise<void> => {
+        const taken = ofYardsticks.get(yardstick) ?? (await sample(yardstick.measure));
+        ofYardsticks.set(yardstick, taken);
+        result.yardstick.push(taken);
+      };
+      const sides = [
+        async () => result.own.push(await sample(measure)),
+        () => sampleBase(baseRows[at], result.base),
+        sampleYardstick,
+      ];
+      for (const takeSample of shuffled(sides)) await takeSample();
     }
   }
 

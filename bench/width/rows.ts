@@ -2,8 +2,6 @@
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { waitFor } from '../../test/support/processes.ts';
-import type { Bull } from './bull.ts';
-import type { Site } from './site.ts';
 
 /** Times `call`, and divides the time by `repeats`. */
 export type Time = (call: () => Promise<unknown>, repeats?: number) => Promise<void>;
@@ -19,16 +17,6 @@ export interface Yardstick {
 
 export type Row = readonly [title: string, measure: Measure, yardstick: Yardstick];
 
-export interface Setting {
-  readonly site: Site;
-  readonly bull: Bull;
-  /** Multiplies the size of an input by the flag `--scales`. */
-  readonly scaled: (size: number) => number;
-}
-
-/** Prepares the cluster of one build, and returns the rows that measure that cluster. */
-export type Group = (setting: Setting) => Promise<Row[]>;
-
 /** The result of a program that has timed itself, so that its start does not count. */
 export class OwnTime {
   readonly ms: number;
@@ -41,6 +29,13 @@ export class OwnTime {
 export const yardstick = (name: string, measure: Measure): Yardstick => ({ name, measure });
 
 export const bullmq = (measure: Measure): Yardstick => yardstick('BullMQ', measure);
+
+/**
+ * Marks a yardstick that calls `runBullProgram`. A command has to start a process and load its
+ * code, so it is compared with a program that has to do the same.
+ */
+export const asProgram = ({ measure }: Yardstick): Yardstick =>
+  yardstick('BullMQ in a new process', measure);
 
 /** A yardstick whose data is prepared once, and only if a selected row needs that data. */
 export function withPrepared<Data>(

@@ -15,6 +15,7 @@ import {
   start,
   temporary,
 } from '../../test/support/processes.ts';
+import { findCommand, importPackage } from '../support/package.ts';
 import { OwnTime, order, repeat, times, until, type Yardstick, yardstick } from './rows.ts';
 
 /** The interpreter itself, because a wrapper such as pyenv's takes longer than Python does. */
@@ -69,7 +70,7 @@ export class Site {
 
   static async start(root: string, managers: number): Promise<Site> {
     const addresses = (await freePorts(managers)).map((port) => `127.0.0.1:${port}`);
-    const site = new Site(root, await import(`${root}/dist/lib/index.js`), addresses);
+    const site = new Site(root, await importPackage(root, 'index'), addresses);
 
     const cluster = addresses.map((address, at) => `m${at}=${address}`).join(',');
     for (const name of times(managers, (at) => `m${at}`))
@@ -118,7 +119,7 @@ export class Site {
   /** Starts a command that runs until the site closes. */
   serve(...args: string[]): Started {
     const options = { cwd: this.#directory, env: this.#variables };
-    const server = start(process.execPath, [`${this.root}/dist/bin/quorate.js`, ...args], options);
+    const server = start(process.execPath, [findCommand(this.root), ...args], options);
     this.#servers.push(server);
     return server;
   }
@@ -168,7 +169,7 @@ export class Site {
   }
 
   cli(args: string[], options?: ProgramOptions): Promise<string> {
-    return this.exec(process.execPath, [`${this.root}/dist/bin/quorate.js`, ...args], options);
+    return this.exec(process.execPath, [findCommand(this.root), ...args], options);
   }
 
   shell(line: string): Promise<string> {

@@ -321,8 +321,9 @@ t.test(
   'no import cycles, type imports counted: a reader must be able to start somewhere',
   async (t) => {
     const broken: string[] = [];
+    const benchmarks = walk(join(root, 'bench')).map(readSource);
     const graph = new Map(
-      sources.map((source) => [
+      [...sources, ...benchmarks].map((source) => [
         source.path,
         source.imports
           .map((each) => resolveImport(source, each.from))

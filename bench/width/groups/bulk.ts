@@ -1,17 +1,21 @@
 /** Changes of many tasks at once. */
 import assert from 'node:assert/strict';
-import type { Job, Queue } from '../bull.ts';
-import { bullmq, type Group, type Measure, type Yardstick } from '../rows.ts';
+import type { Queue } from '../bull.ts';
+import type { Group } from '../group.ts';
+import { asProgram, bullmq, echo, type Measure, repeat, type Yardstick } from '../rows.ts';
 
 type State = 'pending' | 'delayed' | 'failed';
 
 const DAY_MS = 86_400_000;
+const PAGE = 50;
+/** A single list is too short for the kernel's count of CPU time, which has steps of 10 ms. */
+const LISTS = 5;
 
 async function fail(): Promise<never> {
   throw new Error('no address');
 }
 
-export const bulk: Group = async ({ site, bull, scaled }) => {
+export const bulk: Group = async ({ site, bull, scaled, runBullProgram }) => {
   const { client } = site;
   const [total, some] = [scaled(5000), scaled(300)];
 
@@ -50,26 +54,55 @@ export const bulk: Group = async ({ site, bull, scaled }) => {
   const inBull = (
     state: State,
     count: number,
-    call: (queue: Queue, jobs: Job[]) => Promise<unknown>,
+    call: (queue: Queue) => Promise<unknown>,
   ): Yardstick =>
     bullmq(async (time) => {
       const queue = bull.queue();
-      const jobs = await bull.fill(queue, count, () =>
-        state === 'delayed' ? { delay: DAY_MS } : {},
-      );
+      await bull.fill(queue, count, () => (state === 'delayed' ? { delay: DAY_MS } : {}));
       if (state === 'failed') await bull.drain(queue, fail);
-      await time(() => call(queue, jobs));
+      await time(() => call(queue));
     });
   const drain = inBull('pending', total, (queue) => queue.drain());
   const retry = inBull('failed', total, (queue) => queue.retryJobs({ count: 1000 }));
   const clean = inBull('failed', total, (queue) => queue.clean(0, 0, 'failed'));
   const promote = inBull('delayed', total, (queue) => queue.promoteJobs({ count: 1000 }));
-  const removeEach = inBull('pending', some, (_, jobs) =>
-    Promise.all(jobs.map((job) => job.remove())),
-  );
-  const retryEach = inBull('failed', some, (_, jobs) =>
-    Promise.all(jobs.map((job) => job.retry())),
-  );
+
+  const inProgram = (state: State, count: number, code: string): Yardstick =>
+    asProgram(inBull(state, count, ({ name }) => runBullProgram(name, code)));
+  const eachInProgram = (state: State, method: 'remove' | 'retry'): Yardstick =>
+    inProgram(
+      state,
+      some,
+      `await Promise.all(Array.from({ length: ${some} }, async (_, at) => (await queue.getJob(String(at + 1))).${method}()));`,
+    );
+
+  /**
+   * Each retried task leaves a marker. These tasks succeed in their retry, so the list has to pass
+   * all their markers before it finds the older failures.
+   */
+  const listAfterRetry: Measure = async (time) => {
+    const queue = site.newName();
+    await fill(site.newName(), 'failed', PAGE);
+    await fill(queue, 'failed', total);
+    await client.retryTasks({ queue, state: 'failed' });
+    await site.drain(queue, echo);
+
+    const filter = { state: 'failed', order: 'newest', limit: PAGE } as const;
+    await repeat(LISTS, async () => assert.equal((await client.listTasks(filter)).length, PAGE))(
+      time,
+    );
+  };
+  const listInBull = bullmq(async (time) => {
+    const queue = bull.queue();
+    await bull.fill(queue, total);
+    await bull.drain(queue, fail);
+    await queue.retryJobs({ count: 1000 });
+    await bull.drain(queue, async ({ data }) => data);
+    await bull.fill(queue, PAGE);
+    await bull.drain(queue, fail);
+
+    await repeat(LISTS, () => queue.getJobs(['failed'], 0, PAGE - 1))(time);
+  });
 
   return [
     [
@@ -77,15 +110,32 @@ export const bulk: Group = async ({ site, bull, scaled }) => {
       change('pending', total, (queue) => client.cancelTasks({ queue, state: 'pending' })),
       drain,
     ],
-    [`cancel ${total}, command`, byFilter('cancel', 'pending'), drain],
-    [`cancel ${some} by id, command`, byIds('cancel', 'pending'), removeEach],
+    [
+      `cancel ${total}, command`,
+      byFilter('cancel', 'pending'),
+      inProgram('pending', total, 'await queue.drain();'),
+    ],
+    [
+      `cancel ${some} by id, command`,
+      byIds('cancel', 'pending'),
+      eachInProgram('pending', 'remove'),
+    ],
     [
       `retry ${total}, SDK`,
       change('failed', total, (queue) => client.retryTasks({ queue, state: 'failed' })),
       retry,
     ],
-    [`retry ${total}, command`, byFilter('retry', 'failed'), retry],
-    [`retry ${some} by id, command`, byIds('retry', 'failed'), retryEach],
+    [
+      `retry ${total}, command`,
+      byFilter('retry', 'failed'),
+      inProgram('failed', total, 'await queue.retryJobs({ count: 1000 });'),
+    ],
+    [`retry ${some} by id, command`, byIds('retry', 'failed'), eachInProgram('failed', 'retry')],
+    [
+      `list the newest ${PAGE} failed tasks after a retry of ${total}, SDK`,
+      listAfterRetry,
+      listInBull,
+    ],
     [`purge ${total}, SDK`, change('failed', total, purge), clean],
     [
       `delete ${total}, SDK`,
@@ -104,7 +154,15 @@ export const bulk: Group = async ({ site, bull, scaled }) => {
       ),
       promote,
     ],
-    [`delete ${total}, command`, byFilter('delete', 'failed'), clean],
-    [`update ${total} to run now, command`, byFilter('update', 'delayed', '--now'), promote],
+    [
+      `delete ${total}, command`,
+      byFilter('delete', 'failed'),
+      inProgram('failed', total, "await queue.clean(0, 0, 'failed');"),
+    ],
+    [
+      `update ${total} to run now, command`,
+      byFilter('update', 'delayed', '--now'),
+      inProgram('delayed', total, 'await queue.promoteJobs({ count: 1000 });'),
+    ],
   ];
 };

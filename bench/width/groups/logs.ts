@@ -4,10 +4,11 @@ import { once } from 'node:events';
 import { statSync } from 'node:fs';
 import type { HandlerContext } from '../../../src/index.ts';
 import type { Job } from '../bull.ts';
+import type { Group } from '../group.ts';
 import {
+  asProgram,
   bullmq,
   expectLines,
-  type Group,
   type Measure,
   times,
   withPrepared,
@@ -43,7 +44,7 @@ function log(count: number, context: HandlerContext): void {
   for (let at = 0; at < count; at++) context.log(`line ${at} of the report`);
 }
 
-export const logs: Group = async ({ site, bull, scaled }) => {
+export const logs: Group = async ({ site, bull, scaled, runBullProgram }) => {
   const { client } = site;
   const [lines, calls] = [scaled(1_000_000), scaled(20_000)];
   const size = `${(lines * LINE_BYTES) / 1e6} MB`;
@@ -101,21 +102,32 @@ export const logs: Group = async ({ site, bull, scaled }) => {
     for (let from = 0; from < lines; from += PAGE_LINES)
       assert.equal((await queue.getJobLogs('1', from, from + PAGE_LINES - 1)).count, lines);
   });
+  const printLogs = (from: number): Yardstick =>
+    asProgram(
+      withLongLog(({ name }) =>
+        runBullProgram(
+          name,
+          `for (let from = ${from}; from < ${lines}; from += ${PAGE_LINES})
+           print((await queue.getJobLogs('1', from, from + ${PAGE_LINES - 1})).logs);`,
+        ),
+      ),
+    );
+  const printAllLogs = printLogs(0);
 
   return [
     [`a program prints ${size}`, print, cat],
     [`quorate run prints ${size}`, printAll('run', '--quiet', '--', ...program), cat],
     [`read ${size}, SDK`, readWithSdk, getLogs],
-    [`read ${size}, quorate logs`, printAll('logs', printed), getLogs],
+    [`read ${size}, quorate logs`, printAll('logs', printed), printAllLogs],
     [
       `read ${size}, quorate logs -t`,
       () => expectLines(site.cli(['logs', '-t', printed]), lines),
-      getLogs,
+      printAllLogs,
     ],
     [
       'quorate logs -n 20',
       () => expectLines(site.cli(['logs', '-n', '20', printed]), 20),
-      site.bareNode,
+      printLogs(lines - 20),
     ],
     [`a handler logs ${calls} lines`, () => client.run('log', calls), addLogs],
     [`a Python handler prints ${calls} lines`, () => client.run('pyPrint', calls), addLogs],

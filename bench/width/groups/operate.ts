@@ -1,6 +1,7 @@
 /** Backups, restores, the check of the state, and a new manager. */
 import { end, freePorts } from '../../../test/support/processes.ts';
-import { echo, type Group, type Measure, until, yardstick } from '../rows.ts';
+import type { Group } from '../group.ts';
+import { echo, type Measure, until, yardstick } from '../rows.ts';
 
 /** The manager changes its files meanwhile, which tar reports. */
 const TAR = 'tar c m0 2>/dev/null';

@@ -2,9 +2,10 @@
 import assert from 'node:assert/strict';
 import { must } from '../../../src/model/util/invariant.ts';
 import type { Queue } from '../bull.ts';
+import type { Group } from '../group.ts';
 import {
+  asProgram,
   countLines,
-  type Group,
   inParallel,
   type Measure,
   type Order,
@@ -13,6 +14,24 @@ import {
   type Yardstick,
 } from '../rows.ts';
 import type { Site } from '../site.ts';
+
+const PRINT_JOBS = `
+for (const state of ['completed', 'failed'])
+  for (let from = 0, jobs; (jobs = await queue.getJobs([state], from, from + 999)).length; from += 1000)
+    print(jobs);`;
+
+const PRINT_FAILURES = `
+const jobs = await queue.getJobs(['failed']);
+const groups = Map.groupBy(jobs, (job) => job.failedReason.replace(/\\d+/g, ''));
+print(Array.from(groups, ([reason, { length }]) => ({ reason, length })));`;
+
+const printEvents = (count: number): string => `
+const redis = await queue.client;
+for (let read = 0, from = '-'; read < ${count}; read += 1000) {
+  const page = await redis.xrange('bull:work:events', from, '+', 'COUNT', Math.min(1000, ${count}));
+  print(page);
+  from = '(' + page.at(-1)[0];
+}`;
 
 async function work(input: Order): Promise<{ sent: string }> {
   if (input.order % 10 === 7) throw new Error(`order ${input.order} has no address`);
@@ -39,7 +58,7 @@ async function readEvents(site: Site, count: number): Promise<void> {
   for await (const _ of site.client.events({ since: 1 })) if (++read === count) break;
 }
 
-export const read: Group = async ({ site, bull, scaled }) => {
+export const read: Group = async ({ site, bull, scaled, runBullProgram }) => {
   const { client } = site;
   const [total, pending, single] = [scaled(30_000), scaled(10_000), scaled(2000)];
 
@@ -73,6 +92,9 @@ export const read: Group = async ({ site, bull, scaled }) => {
       }
     }),
   );
+  const inProgram = (code: string): Yardstick =>
+    asProgram(inBull(({ done }) => runBullProgram(done.name, code)));
+  const [printJobs, printSomeEvents] = [inProgram(PRINT_JOBS), inProgram(printEvents(50))];
 
   const list =
     (filter: object, count: number): Measure =>
@@ -98,9 +120,9 @@ export const read: Group = async ({ site, bull, scaled }) => {
     [
       `list ${total} tasks, quorate tasks --json`,
       printAll('tasks --queue work --limit 0 --json'),
-      getJobs,
+      printJobs,
     ],
-    [`list ${total} tasks, quorate tasks`, printAll('tasks --queue work --limit 0'), getJobs],
+    [`list ${total} tasks, quorate tasks`, printAll('tasks --queue work --limit 0'), printJobs],
     [
       `list ${pending} pending tasks, SDK`,
       list({ queue: 'nobody' }, pending),
@@ -133,10 +155,14 @@ export const read: Group = async ({ site, bull, scaled }) => {
       async () => assert.equal((await client.getErrorGroups()).groups.length, 1),
       inBull(({ done }) => readJobs(done, 'failed')),
     ],
-    ['quorate failures', () => site.cli(['failures']), site.bareNode],
+    ['quorate failures', () => site.cli(['failures']), inProgram(PRINT_FAILURES)],
     [`read ${total} events, SDK`, () => readEvents(site, total), readStream],
-    [`quorate audit, ${total} lines`, printAll(`audit --all --limit ${total}`), readStream],
-    ['quorate audit', () => site.cli(['audit']), site.bareNode],
-    ['quorate events', () => site.cli(['events', '--type', 'task.failed']), site.bareNode],
+    [
+      `quorate audit, ${total} lines`,
+      printAll(`audit --all --limit ${total}`),
+      inProgram(printEvents(total)),
+    ],
+    ['quorate audit', () => site.cli(['audit']), printSomeEvents],
+    ['quorate events', () => site.cli(['events', '--type', 'task.failed']), printSomeEvents],
   ];
 };

@@ -2,9 +2,11 @@
 import { createHash } from 'node:crypto';
 import type { HandlerContext } from '../../../src/index.ts';
 import type { Bull } from '../bull.ts';
+import type { Group } from '../group.ts';
 import {
+  asProgram,
+  bullmq,
   echo,
-  type Group,
   inAsync,
   inParallel,
   type Measure,
@@ -62,6 +64,16 @@ const withSteps =
       await step(`read ${at}`, () => times(100, (id) => ({ id, value: make() })));
   };
 
+const runFile = (path: string): string => `
+const events = new QueueEvents(queue.name, { connection });
+for (const emitter of [queue, events]) emitter.setMaxListeners(0);
+await events.waitUntilReady();
+
+const lines = readFileSync(${JSON.stringify(path)}, 'utf8').trimEnd().split('\\n');
+const jobs = await queue.addBulk(lines.map((line) => ({ name: 'x', data: JSON.parse(line).input })));
+print(await Promise.all(jobs.map((job) => job.waitUntilFinished(events))));
+await events.close();`;
+
 type Call = (input: unknown) => Promise<unknown>;
 
 /** Starts a worker of BullMQ, and returns a function that runs one of its jobs. */
@@ -79,7 +91,7 @@ async function serve(
   return call;
 }
 
-export const results: Group = async ({ site, bull, scaled }) => {
+export const results: Group = async ({ site, bull, scaled, runBullProgram }) => {
   const { client } = site;
   const [many, some, few, large] = [scaled(5000), scaled(2000), scaled(200), scaled(30)];
   const run =
@@ -119,6 +131,12 @@ export const results: Group = async ({ site, bull, scaled }) => {
     call('echo', many, many),
   ];
   const [largeResults, inThreads] = [call('large', large, 1), call('thread', some, 64)];
+  const waitInProgram = bullmq(async (time) => {
+    const queue = bull.queue();
+    const worker = bull.worker(queue, async ({ data }) => data);
+    await time(() => runBullProgram(queue.name, runFile(site.path('tasks.ndjson'))));
+    await worker.close();
+  });
 
   const submitInPython = `client.submit_many({"name": "echo", "input": order(at)} for at in range(${some}))`;
   const runInPython = 'client.run("echo", order(at))';
@@ -132,7 +150,7 @@ export const results: Group = async ({ site, bull, scaled }) => {
     [
       `${many} tasks, quorate submit --wait`,
       () => site.cli(['submit', '--wait', '--file', 'tasks.ndjson']),
-      backlog,
+      asProgram(waitInProgram),
     ],
     [
       `${some} submit_many and a loop of wait_for, Python`,

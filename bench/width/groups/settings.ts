@@ -1,15 +1,17 @@
 /** A cluster with many queues, schedules and nodes. */
 import assert from 'node:assert/strict';
 import type { Queue } from '../bull.ts';
+import type { Group } from '../group.ts';
 import {
+  asProgram,
   bullmq,
   echo,
-  type Group,
   inParallel,
   type Measure,
   repeat,
   times,
   withPrepared,
+  type Yardstick,
   yardstick,
 } from '../rows.ts';
 
@@ -35,7 +37,7 @@ function writeApplication(count: number, round: number): string {
   ].join('\n');
 }
 
-export const settings: Group = async ({ site, bull, scaled }) => {
+export const settings: Group = async ({ site, bull, scaled, runBullProgram }) => {
   const { client } = site;
   const [count, nodes, tasks] = [scaled(500), scaled(100), scaled(2000)];
   const applied = Math.min(count, MAX_APPLIED);
@@ -85,6 +87,23 @@ export const settings: Group = async ({ site, bull, scaled }) => {
     Promise.all(queues.map((queue) => queue.getJobCounts())),
   );
 
+  const inProgram = (code: string): Yardstick =>
+    asProgram(inBull(({ scheduled }) => runBullProgram(scheduled.name, code)));
+  const upsertInProgram = inProgram(`
+    const repeats = ${JSON.stringify(times(applied, dailyAt))};
+    await Promise.all(repeats.map(({ cron, timeZone }, at) =>
+      queue.upsertJobScheduler('s' + at, { pattern: cron, tz: timeZone })));`);
+  const printCounts = asProgram(
+    inBull(({ scheduled, queues }) =>
+      runBullProgram(
+        scheduled.name,
+        `const shared = { connection: await queue.client };
+         const names = ${JSON.stringify(queues.map(({ name }) => name))};
+         print(await Promise.all(names.map((name) => new Queue(name, shared).getJobCounts())));`,
+      ),
+    ),
+  );
+
   return [
     [`upsert ${count} schedules, SDK`, upsertSchedules, upsert],
     [
@@ -92,13 +111,17 @@ export const settings: Group = async ({ site, bull, scaled }) => {
       async () => assert.equal((await client.schedules.list()).length, count),
       inBull(({ scheduled }) => scheduled.getJobSchedulers()),
     ],
-    [`list ${count} schedules, command`, () => site.cli(['schedules']), site.bareNode],
+    [
+      `list ${count} schedules, command`,
+      () => site.cli(['schedules']),
+      inProgram('print(await queue.getJobSchedulers());'),
+    ],
     [
       "the dashboard's page of schedules",
       () => site.http('/v1/schedules?limit=100'),
       inBull(({ scheduled }) => scheduled.getJobSchedulers(0, 99)),
     ],
-    [`apply ${applied} queues and ${applied} schedules`, apply, upsert],
+    [`apply ${applied} queues and ${applied} schedules`, apply, upsertInProgram],
     [
       `list ${count} queues, SDK`,
       async () => assert.ok((await client.queues.list()).length >= count),
@@ -113,9 +136,13 @@ export const settings: Group = async ({ site, bull, scaled }) => {
       ),
     ],
     ["the dashboard's overview", repeat(3, () => site.http('/v1/overview')), allCounts],
-    ['quorate status', () => site.cli(['status']), site.bareNode],
-    [`quorate nodes, ${nodes}`, () => site.cli(['nodes']), site.bareNode],
-    [`quorate queues, ${count}`, () => site.cli(['queues']), site.bareNode],
+    ['quorate status', () => site.cli(['status']), printCounts],
+    [
+      `quorate nodes, ${nodes}`,
+      () => site.cli(['nodes']),
+      inProgram('print(await queue.getWorkers());'),
+    ],
+    [`quorate queues, ${count}`, () => site.cli(['queues']), printCounts],
     [`${tasks} tasks in ten queues that share a limit`, shareLimit, ownLimit],
   ];
 };

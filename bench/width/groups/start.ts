@@ -1,8 +1,11 @@
 /** The start of a process, of a client and of a command. */
+import { execFile } from 'node:child_process';
 import { readFileSync } from 'node:fs';
+import { promisify } from 'node:util';
 import { freePorts } from '../../../test/support/processes.ts';
 import { PEERS_FOLDER } from '../bull.ts';
-import { bullmq, type Group, type Row, repeat, until, yardstick } from '../rows.ts';
+import type { Group } from '../group.ts';
+import { asProgram, bullmq, type Row, repeat, until, type Yardstick, yardstick } from '../rows.ts';
 import { PYTHON, type Site } from '../site.ts';
 
 const FIRST_SUBMIT = `
@@ -16,13 +19,13 @@ const FIRST_SUBMIT_IN_PYTHON = `
 from quorate.client import QuorateClient
 QuorateClient().submit('x', 1)`;
 
-const firstAdd = (connection: object): string => `
-import { Queue } from 'bullmq';
-const queue = new Queue('first', { connection: ${JSON.stringify(connection)} });
-await queue.add('x', 1);
-await queue.close();`;
-
-const COMMANDS = ['--help', 'status', 'submit --handler x', 'run -- true', 'tasks'];
+const ADD = "await queue.add('x', 1);";
+const PRINT_STATUS = 'print([await queue.getJobCounts(), ...(await queue.getWorkers())]);';
+const RUN = `
+const events = new QueueEvents(queue.name, { connection });
+await events.waitUntilReady();
+await (await queue.add('x', 1)).waitUntilFinished(events);
+await events.close();`;
 
 /** Starts a second cluster, which has TLS and tokens. Returns the variables for its clients. */
 async function startSecure(site: Site): Promise<Record<`QUORATE_${'MANAGERS' | 'TOKEN'}`, string>> {
@@ -38,7 +41,7 @@ async function startSecure(site: Site): Promise<Record<`QUORATE_${'MANAGERS' | '
   return env;
 }
 
-export const start: Group = async ({ site, bull }) => {
+export const start: Group = async ({ site, bull, runBullProgram }) => {
   const env = await startSecure(site);
   await site.serveWorker('programs', '--allow', 'exec');
   // The first run compiles the package.
@@ -56,13 +59,18 @@ export const start: Group = async ({ site, bull }) => {
     await queue.close();
   };
 
-  const inPeers = { cwd: PEERS_FOLDER };
-  const importBull = bullmq(repeat(3, () => site.node("import 'bullmq'", inPeers)));
+  const importBull = asProgram(
+    bullmq(repeat(3, () => site.node("import 'bullmq'", { cwd: PEERS_FOLDER }))),
+  );
+  const inProgram = (queue: string, code: string, connection?: object): Yardstick =>
+    asProgram(bullmq(repeat(3, () => runBullProgram(queue, code, connection))));
+  bull.worker(bull.queue('programs'), () => promisify(execFile)('true'));
+
   const barePython = repeat(3, () => site.exec(PYTHON, ['-c', 'import json, ssl']));
-  const commandRow = (line: string): Row => [
+  const commandRow = (line: string, beside: Yardstick): Row => [
     `quorate ${line}`,
     repeat(3, () => site.cli(line.split(' '))),
-    site.bareNode,
+    beside,
   ];
 
   return [
@@ -71,7 +79,7 @@ export const start: Group = async ({ site, bull }) => {
     [
       'a new process submits over TLS',
       repeat(3, () => site.node(FIRST_SUBMIT, { env })),
-      bullmq(repeat(3, () => site.node(firstAdd(bull.tlsConnection), inPeers))),
+      inProgram('first', ADD, bull.tlsConnection),
     ],
     [
       'a new client submits over TLS',
@@ -83,7 +91,15 @@ export const start: Group = async ({ site, bull }) => {
       repeat(3, () => site.exec(PYTHON, ['-c', FIRST_SUBMIT_IN_PYTHON], { env })),
       yardstick('a bare Python', barePython),
     ],
-    ...COMMANDS.map(commandRow),
-    ['quorate status over TLS', repeat(3, () => site.cli(['status'], { env })), site.bareNode],
+    commandRow('--help', importBull),
+    commandRow('status', inProgram('first', PRINT_STATUS)),
+    commandRow('submit --handler x', inProgram('first', ADD)),
+    commandRow('run -- true', inProgram('programs', RUN)),
+    commandRow('tasks', inProgram('first', 'print(await queue.getJobs([], 0, 49));')),
+    [
+      'quorate status over TLS',
+      repeat(3, () => site.cli(['status'], { env })),
+      inProgram('first', PRINT_STATUS, bull.tlsConnection),
+    ],
   ];
 };

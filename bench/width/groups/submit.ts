@@ -1,8 +1,10 @@
 /** Submits, in bulk and one at a time. */
 import assert from 'node:assert/strict';
+import type { Queue } from '../bull.ts';
+import type { Group } from '../group.ts';
 import {
+  asProgram,
   bullmq,
-  type Group,
   inAsync,
   inParallel,
   type Measure,
@@ -12,6 +14,14 @@ import {
   type Yardstick,
 } from '../rows.ts';
 import { Site } from '../site.ts';
+
+const addFile = (path: string): string => `
+const lines = readFileSync(${JSON.stringify(path)}, 'utf8').trimEnd().split('\\n');
+for (let from = 0; from < lines.length; from += 1000) {
+  const tasks = lines.slice(from, from + 1000).map((line) => JSON.parse(line));
+  const jobs = await queue.addBulk(tasks.map(({ name, input }) => ({ name, data: input })));
+  print(jobs.map(({ id }) => id));
+}`;
 
 const toRequest = (name: string, at: number): object => ({
   run: { type: 'handler', name, input: order(at) },
@@ -25,7 +35,7 @@ const again =
     await time(submit);
   };
 
-export const submit: Group = async ({ site, bull, scaled }) => {
+export const submit: Group = async ({ site, bull, scaled, runBullProgram }) => {
   const [many, known, some, few] = [scaled(100_000), scaled(20_000), scaled(5000), scaled(500)];
   site.writeFile('tasks.ndjson', orderLines('big', many));
 
@@ -48,11 +58,16 @@ export const submit: Group = async ({ site, bull, scaled }) => {
     );
   const inPython = `client.submit_many({"name": "big", "input": order(at)} for at in range(${many}))`;
 
-  const addBulk = bullmq(async (time) => {
-    const queue = bull.queue();
-    await time(() => bull.fill(queue, many));
-    await queue.obliterate({ count: 10_000 });
-  });
+  const inNewQueue = (addAll: (queue: Queue) => Promise<unknown>): Yardstick =>
+    bullmq(async (time) => {
+      const queue = bull.queue();
+      await time(() => addAll(queue));
+      await queue.obliterate({ count: 10_000 });
+    });
+  const addBulk = inNewQueue((queue) => bull.fill(queue, many));
+  const addFromFile = asProgram(
+    inNewQueue(({ name }) => runBullProgram(name, addFile(site.path('tasks.ndjson')))),
+  );
   const add = (count: number, callers: number): Yardstick =>
     bullmq(() => {
       const queue = bull.queue();
@@ -66,7 +81,7 @@ export const submit: Group = async ({ site, bull, scaled }) => {
     [
       `${many} tasks, quorate submit --file`,
       inNewCluster((fresh) => fresh.cli(['submit', '--file', site.path('tasks.ndjson')])),
-      addBulk,
+      addFromFile,
     ],
     [`${many} tasks, Python submit_many`, inNewCluster((fresh) => fresh.python(inPython)), addBulk],
     [`${many} tasks, HTTP batches`, inNewCluster(postBatches), addBulk],

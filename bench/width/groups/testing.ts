@@ -2,10 +2,11 @@
 import assert from 'node:assert/strict';
 import type { QuorateClient } from '../../../src/index.ts';
 import type * as Testing from '../../../src/testing/index.ts';
+import { importPackage } from '../../support/package.ts';
+import type { Group } from '../group.ts';
 import {
   bullmq,
   echo,
-  type Group,
   inParallel,
   type Measure,
   repeat,
@@ -31,7 +32,7 @@ async function advanceYear(cluster: Testing.TestCluster): Promise<void> {
 }
 
 export const testing: Group = async ({ site, bull, scaled }) => {
-  const library: typeof Testing = await import(`${site.root}/dist/lib/testing.js`);
+  const library = await importPackage(site.root, 'testing');
   const [calls, minutes] = [scaled(500), scaled(720)];
   await site.startWorker(handlers);
 

@@ -1,13 +1,23 @@
 /** Workflows and arrays. */
 import assert from 'node:assert/strict';
-import { bullmq, echo, expectLines, type Group, order, times, until, yardstick } from '../rows.ts';
+import type { Group } from '../group.ts';
+import { asProgram, bullmq, echo, expectLines, order, times, until, yardstick } from '../rows.ts';
 
 const fanInInPython = (size: number): string => `
 tasks = [{"id": f"t{at}", "name": "echo", "input": order(at)} for at in range(${size})]
 last = {"id": "end", "name": "echo", "depends_on": [task["id"] for task in tasks]}
 client.wait_for(client.submit_workflow(tasks + [last]).id)`;
 
-export const workflows: Group = async ({ site, bull, scaled }) => {
+const runFlow = (size: number): string => `
+const [flows, events] = [new FlowProducer({ connection }), new QueueEvents(queue.name, { connection })];
+await events.waitUntilReady();
+
+const children = Array.from({ length: ${size} }, (_, data) => ({ name: 'echo', queueName: queue.name, data }));
+const { job } = await flows.add({ name: 'end', queueName: queue.name, children });
+await job.waitUntilFinished(events);
+await Promise.all([flows.close(), events.close()]);`;
+
+export const workflows: Group = async ({ site, bull, scaled, runBullProgram }) => {
   const { client } = site;
   const [size, programs] = [scaled(3000), scaled(300)];
   const tasks = [
@@ -41,17 +51,25 @@ export const workflows: Group = async ({ site, bull, scaled }) => {
     await until('the end of the flow', async () => (await queue.getCompletedCount()) > size);
     await worker.close();
   });
+  const flowInProgram = asProgram(
+    bullmq(async (time) => {
+      const queue = bull.queue();
+      const worker = bull.worker(queue, async ({ data }) => data);
+      await time(() => runBullProgram(queue.name, runFlow(size)));
+      await worker.close();
+    }),
+  );
   const listed = yardstick('workflows.listTasks', () => client.workflows.listTasks(workflow));
   const run = (...args: string[]): Promise<string> => site.cli(['run', '--quiet', ...args]);
 
   return [
     [`a fan-in of ${size}, SDK`, runFanIn, flow],
     [`a fan-in of ${size}, Python`, () => site.python(fanInInPython(size)), flow],
-    [`a fan-in of ${size}, quorate run --file`, () => run('--file', 'flow.json'), flow],
+    [`a fan-in of ${size}, quorate run --file`, () => run('--file', 'flow.json'), flowInProgram],
     [
       `an array of ${size} handlers, quorate run`,
       () => run('--handler', 'echo', '--array', `1-${size}`),
-      flow,
+      flowInProgram,
     ],
     [
       `an array of ${programs} programs, SDK`,

@@ -57,6 +57,20 @@ function everyday(title: string): Figure {
   return compare('width', ms, yardstickMs, overYardstick);
 }
 
+/** The label says so if BullMQ's time leaves out the start of a process, which a command's includes. */
+function command(label: string, title: string): Row {
+  const { yardstickName } = find(readResult('width').rows, 'title', title);
+  const note = yardstickName === 'BullMQ' ? ', beside a process that is already running' : '';
+  return [label + note, everyday(title)];
+}
+
+/** The benchmarks of this release had fewer rows, a short warm-up, and no shuffled order. */
+const OLD_METHOD_RELEASE = '0.14.0';
+const hasOldMethod = (name: ResultName): boolean => readResult(name).release === OLD_METHOD_RELEASE;
+
+const unlessOld = (source: ResultName, listRows: () => Row[]): Row[] =>
+  hasOldMethod(source) ? [] : listRows();
+
 function restate(name: string): Figure {
   const row = find(readResult('restate').rows, 'name', name);
   return compare('restate', row.quorate, row.restate, row.ratio);
@@ -92,6 +106,9 @@ const TABLES: Readonly<Record<string, { header: string[]; rows: Row[] }>> = {
       ['run, one caller', payload('payloads', 'run/s, one caller')],
       ['inputs of 2 KiB', payload('payloads', 'tasks/s, 2 KiB')],
       ['inputs of 128 KiB', payload('payloads', 'tasks/s, 128 KiB')],
+      ...unlessOld('payloads', () => [
+        ['inputs of 1,536 floats', payload('payloads', 'tasks/s, 1536 floats')],
+      ]),
       ['a fan-in of 10,000 tasks', workflow('fanIn')],
       ['a chain of 150 tasks', workflow('chain')],
       ['run, 64 callers, syncs 2 ms slower', payload('slow-syncs', 'run/s, 64 callers')],
@@ -116,13 +133,20 @@ const TABLES: Readonly<Record<string, { header: string[]; rows: Row[] }>> = {
   everyday: {
     header: ['milliseconds, with one manager', 'Quorate', 'BullMQ', 'ratio'],
     rows: [
-      ['submit 100,000 tasks from a file', everyday('submit: 100000 tasks, quorate submit --file')],
+      command('submit 100,000 tasks from a file', 'submit: 100000 tasks, quorate submit --file'),
       ['5,000 submits at once from async Python', everyday('submit: 5000 at once, async Python')],
       ['list 30,000 tasks', everyday('read: list 30000 tasks, SDK')],
       ['get 2,000 tasks, one after another', everyday('read: 2000 getTask in turn, SDK')],
+      ...unlessOld('width', () => [
+        ['the same from 64 callers', everyday('read: 2000 getTask from 64 callers, SDK')],
+        [
+          'list the newest 50 failed tasks after a retry of 5,000',
+          everyday('bulk: list the newest 50 failed tasks after a retry of 5000, SDK'),
+        ],
+      ]),
       ['retry 5,000 failed tasks', everyday('bulk: retry 5000, SDK')],
-      ['delete 5,000 tasks with the command', everyday('bulk: delete 5000, command')],
-      ['read 100 MB of logs with the command', everyday('logs: read 100 MB, quorate logs')],
+      command('delete 5,000 tasks with the command', 'bulk: delete 5000, command'),
+      command('read 100 MB of logs with the command', 'logs: read 100 MB, quorate logs'),
     ],
   },
   'other-rates': {
@@ -132,6 +156,11 @@ const TABLES: Readonly<Record<string, { header: string[]; rows: Row[] }>> = {
       ['RabbitMQ: runs a second, one caller', payload('rabbitmq', 'run/s, one caller')],
       ['RabbitMQ: tasks of 2 KiB a second', payload('rabbitmq', 'tasks/s, 2 KiB')],
       ['RabbitMQ: tasks of 128 KiB a second', payload('rabbitmq', 'tasks/s, 128 KiB')],
+      ...unlessOld('rabbitmq', () => [
+        ['RabbitMQ: tiny tasks a second', payload('rabbitmq', 'tasks/s, tiny inputs')],
+        ['RabbitMQ: the same in arrays of 100', payload('rabbitmq', 'tasks/s, arrays of 100')],
+        ['RabbitMQ: tasks of 1,536 floats a second', payload('rabbitmq', 'tasks/s, 1536 floats')],
+      ]),
       ['pg-boss: tasks a second in 1,000 limited groups, 50 small workers', pgBoss('50 x 10')],
       ['pg-boss: the same with 5 large workers', pgBoss('5 x 100')],
       [
@@ -198,15 +227,24 @@ function describeMachine(): string {
   const machines = listDistinct(
     results.map(({ machine }) => `${machine.cores} cores (${machine.cpu})`),
   );
-  return `We measured Quorate ${releases} on a virtual machine with ${machines}.`;
+  const machine = `We measured Quorate ${releases} on a virtual machine with ${machines}.`;
+
+  if (!listResults().some(hasOldMethod)) return machine;
+  return `${machine} For the results of ${OLD_METHOD_RELEASE}, the systems took turns in a fixed or alternating order, and had only a few rounds to warm up, so those rates may be lower than a warm cluster's.`;
 }
 
 function tabulateCommands(): string {
   const rows = listResults().map((name) => {
-    const { command, machine } = readResult(name);
-    return [name, `\`${command}\``, `${Number.parseInt(machine.node.slice(1), 10)}`];
+    const { command, machine, release, warmSeconds = '' } = readResult(name);
+    return [
+      name,
+      `\`${command}\``,
+      release,
+      `${warmSeconds}`,
+      `${Number.parseInt(machine.node.slice(1), 10)}`,
+    ];
   });
-  return formatTable(['result', 'command', 'Node.js'], rows);
+  return formatTable(['result', 'command', 'release', 'warm-up, s', 'Node.js'], rows);
 }
 
 /** Returns the text that belongs between the page's markers with this name. */

@@ -10,12 +10,14 @@ export interface Provenance {
   readonly revision: string | null;
   readonly release: string;
   readonly command: string;
+  /** The load that each side had before a rate was measured. */
+  readonly warmSeconds?: number;
   readonly machine: { readonly cores: number; readonly cpu: string; readonly node: string };
 }
 
 type Beside<Peer extends string, Each = Series> = Record<'quorate' | Peer | 'ratio', Each>;
 type ByName<Row> = Readonly<Record<string, Row>>;
-/** The cells are: without TLS, with TLS, the peer, and the two ratios. */
+/** The first cells are: without TLS, with TLS, the peer, and their two ratios over the peer. */
 type PayloadRows = { results: { row: string; cells: Series[] }[] };
 type OwnRows = { rows: { figure: string; ours: Series }[] };
 
@@ -27,7 +29,10 @@ interface Results {
   rabbitmq: PayloadRows;
   embedded: { rows: { figure: string; quorate: Series; overBullmq: Series }[] };
   workflows: { rows: ({ shape: string } & Beside<'bullmq'>)[] };
-  width: { rows: ({ title: string } & Record<'ms' | 'yardstickMs' | 'overYardstick', Series>)[] };
+  width: {
+    rows: (Record<'title' | 'yardstickName', string> &
+      Record<'ms' | 'yardstickMs' | 'overYardstick', Series>)[];
+  };
   queues: { rows: ({ name: string } & Record<'measured' | 'reference' | 'ratio', Series>)[] };
   steps: { rows: ({ managers: number } & Beside<'dbos'>)[] };
   restate: { rows: ({ name: string } & Beside<'restate'>)[] };

@@ -12,7 +12,7 @@ export interface Project {
   readonly run: (command: string) => PromiseWithChild<{ stdout: string }>;
 }
 
-/** The latest TypeScript, which also compiles Quorate. It must not read Quorate's tsconfig.json. */
+/** The latest TypeScript, which also checks Quorate. It must not read Quorate's tsconfig.json. */
 export const TSC =
   '$ROOT/node_modules/.bin/tsc --ignoreConfig --strict --target es2025 --types node';
 /**

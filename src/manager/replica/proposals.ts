@@ -95,7 +95,8 @@ export class Proposals {
   };
   pendingCommands = 0;
   pendingBytes = 0;
-  /** The number of pending proposals of the class `worker`. */
+  /** The numbers of pending proposals of the classes `client` and `worker`. */
+  pendingOfClients = 0;
   pendingOfWorkers = 0;
   readonly #limits: ProposalLimits;
   readonly #onUnencodable: (error: QuorateError) => void;
@@ -127,6 +128,12 @@ export class Proposals {
     return this.#inFlight.length;
   }
 
+  /** The commands that are in no batch yet, oldest first. */
+  *listQueued(): Iterable<Command> {
+    for (let i = 0; i < this.#queue.length; i += 1)
+      yield* (this.#queue.peekAt(i) as Proposal).commands;
+  }
+
   /** PERF: one promise for each call, not for each command. */
   add(
     commands: readonly Command[],
@@ -143,6 +150,7 @@ export class Proposals {
     this.stats.commands += commands.length;
     this.pendingCommands += commands.length;
     this.pendingBytes += bytes;
+    if (kind === 'client') this.pendingOfClients += 1;
     if (kind === 'worker') this.pendingOfWorkers += 1;
 
     return new Promise((resolve, reject) => {
@@ -465,6 +473,7 @@ export class Proposals {
   #release(proposal: Proposal): void {
     this.pendingCommands -= proposal.commands.length;
     this.pendingBytes -= proposal.bytes;
+    if (proposal.kind === 'client') this.pendingOfClients -= 1;
     if (proposal.kind === 'worker') this.pendingOfWorkers -= 1;
   }
 }

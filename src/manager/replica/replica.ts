@@ -9,7 +9,8 @@
  * of the event loop has been read. An iteration does the following:
  *
  *   1. It begins one round of confirmation for all the reads that are waiting.
- *   2. On the leader, it packs the queued commands into entries, and proposes them.
+ *   2. On the leader, it packs the queued commands into entries, and proposes them. Some reports
+ *      wait for the next entry instead (leader/report-hold.ts).
  *   3. It takes the effects from the core, and executes them (effect-runner.ts).
  *   4. It applies committed entries, and lets the leader's controllers react to the new state. It
  *      returns to 2 while there is more to do, for about MAX_ITERATION_MS at most.
@@ -619,7 +620,7 @@ export class Replica {
   /** PERF: handles all input of one event loop iteration. Returns whether work remains. */
   #runIteration(raft: Raft): boolean {
     const startedAt = this.#clock.nowMs();
-    const { role, counters, reads, proposals, effectRunner, groupCommit } = this.#parts;
+    const { role, counters, reads, effectRunner, groupCommit } = this.#parts;
     counters.iterations += 1;
     reads.begin(startedAt, (context) => raft.step({ type: 'read', context }).code === 'ok');
 
@@ -632,8 +633,7 @@ export class Replica {
       this.#checkRole(raft);
       if (applied) role.leadership?.iterate();
 
-      const canPropose = role.leadership !== null && proposals.ready;
-      hasMoreWork = packed || drained || applied || canPropose;
+      hasMoreWork = packed || drained || applied || role.canPropose;
       if (hasMoreWork && this.#clock.nowMs() - startedAt > MAX_ITERATION_MS) break;
     }
 

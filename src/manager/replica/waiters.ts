@@ -26,6 +26,10 @@ export class TaskWaiters {
     return this.#count >= this.#max;
   }
 
+  has(taskId: TaskId): boolean {
+    return this.#waiters.has(taskId);
+  }
+
   /** Resolves on `wake` for this task, after `ms`, or on abort. Recheck the state afterwards. */
   wait(taskId: TaskId, ms: number, signal: AbortSignal): Promise<void> {
     return this.waitForAll([taskId], ms, { signal }, 0);
@@ -150,6 +154,12 @@ export class Waiters {
   get isEmpty(): boolean {
     const { finished, attempts, progress, streams, events } = this;
     return finished.size + attempts.size + progress.size + streams.size + events.size === 0;
+  }
+
+  /** Whether the end of this task would wake a caller that has named the task. */
+  has(id: TaskId): boolean {
+    const { finished, attempts, progress, streams } = this;
+    return finished.has(id) || attempts.has(id) || progress.has(id) || streams.has(id);
   }
 
   event(event: ClusterEvent): void {

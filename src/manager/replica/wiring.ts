@@ -15,6 +15,7 @@ import { LeaderChanges } from './leader/changes.ts';
 import { Failover } from './leader/failover.ts';
 import { HeartbeatDelay } from './leader/heartbeat-delay.ts';
 import { Membership } from './leader/membership.ts';
+import { ReportHold } from './leader/report-hold.ts';
 import { LeaderRole } from './leader/role.ts';
 import { LeadershipTransfer } from './leader/transfer.ts';
 import type { OnLoadProgress } from './load-state.ts';
@@ -233,6 +234,7 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
     work,
     machine,
     proposals,
+    reportHold: new ReportHold({ ...context, proposals, reads, waiters }),
     transfer,
     verifier,
     leaderChanges,

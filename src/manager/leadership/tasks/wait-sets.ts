@@ -98,6 +98,11 @@ export class WaitSets {
     this.size -= 1;
   }
 
+  /** Whether any set has a wait for this task. */
+  has(taskId: string): boolean {
+    return this.#byTask.has(taskId);
+  }
+
   /** PERF: one comparison while nobody waits. */
   onTask(taskId: string, change: TaskChange): void {
     if (this.size === 0) return;

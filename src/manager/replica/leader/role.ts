@@ -22,6 +22,7 @@ import type { StateMachine } from '../state-machine.ts';
 import type { Ticks } from '../ticker.ts';
 import type { Verifier } from '../verifier.ts';
 import type { HandoverReason, LeaderChanges } from './changes.ts';
+import type { ReportHold } from './report-hold.ts';
 import type { LeadershipTransfer } from './transfer.ts';
 
 export interface LeaderRoleOptions extends PartsContext {
@@ -29,6 +30,7 @@ export interface LeaderRoleOptions extends PartsContext {
   readonly work: WorkQueue;
   readonly machine: StateMachine;
   readonly proposals: Proposals;
+  readonly reportHold: ReportHold;
   readonly transfer: LeadershipTransfer;
   readonly verifier: Verifier;
   readonly leaderChanges: LeaderChanges;
@@ -125,13 +127,22 @@ export class LeaderRole {
     });
   }
 
+  /** Whether queued commands are waiting for nothing but `proposeQueued`. */
+  get canPropose(): boolean {
+    const { proposals, reportHold } = this.#options;
+    return this.leadership !== null && proposals.ready && !reportHold.isActive;
+  }
+
   /** Appends queued commands to the log, if this manager leads. Returns whether it did. */
   proposeQueued(raft: Raft): boolean {
-    const { proposals } = this.#options;
+    const { proposals, reportHold } = this.#options;
     const { leadership } = this;
     if (leadership === null) return false;
 
     if (this.#owesFirstVersion) this.#queueFirstVersion();
+    reportHold.update(leadership);
+    if (reportHold.isActive) return false;
+
     return proposals.pack(
       () => leadership.time.nowMs(),
       (batch) => this.#encode(batch),
@@ -178,10 +189,12 @@ export class LeaderRole {
    * are waiting for their commit.
    */
   holdsSubmits(): boolean {
-    const { machine, proposals } = this.#options;
+    const { machine, proposals, reportHold } = this.#options;
     const { leadership } = this;
     if (leadership === null) return false;
     if (!machine.queued.isEmpty() || leadership.watches.hasUnsent) return true;
+    // Reports that are held are waiting for the next submit.
+    if (reportHold.isActive) return false;
     return proposals.pendingOfWorkers > 0 && machine.state.counts.pending > MIN_BACKLOG_TASKS;
   }
 

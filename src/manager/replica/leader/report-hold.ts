@@ -4,9 +4,10 @@
  * An entry costs far more than a command in it. So the leader *holds* such reports in the queue of
  * proposals, and they share the entry of whatever is proposed next.
  *
- * - A hold begins only while a client's write is in flight, because that client will probably
- *   write again.
- * - It ends after MAX_HOLD_MS, or as soon as anybody could be waiting for one of the reports.
+ * - A hold begins only if a client will probably write soon: either a client's write is in flight,
+ *   or such a write has ended the previous hold. The second case is for a report that overtakes the
+ *   client's next write, because the worker and the client got their responses at the same time.
+ * - A hold ends after MAX_HOLD_MS, or as soon as anybody could be waiting for one of the reports.
  * - The order of the proposals does not change, and a report is still acknowledged only after its
  *   commit.
  *
@@ -39,6 +40,8 @@ export class ReportHold {
   /** Null unless reports are held. */
   #timer: Timer | null = null;
   #isOverdue = false;
+  /** Whether the previous hold has ended in time, and while a client was writing. */
+  #hasPaidOff = false;
 
   constructor(options: ReportHoldOptions) {
     this.#options = options;
@@ -52,17 +55,20 @@ export class ReportHold {
   /** Begins, continues or ends a hold. Called before the queued proposals are packed. */
   update(leadership: Leadership): void {
     const { clock, proposals, wake } = this.#options;
-    const expectsProposal = this.isActive ? !this.#isOverdue : proposals.pendingOfClients > 0;
+    const isClientWriting = proposals.pendingOfClients > 0;
 
-    if (expectsProposal && this.#canQueueWait(leadership)) {
-      this.#timer ??= clock.after(MAX_HOLD_MS, () => {
+    if (this.#timer === null) {
+      const expectsWrite = isClientWriting || this.#hasPaidOff;
+      if (!expectsWrite || !this.#canQueueWait(leadership)) return;
+      this.#isOverdue = false;
+      this.#timer = clock.after(MAX_HOLD_MS, () => {
         this.#isOverdue = true;
         wake();
       });
-    } else {
-      this.#timer?.cancel();
+    } else if (this.#isOverdue || !this.#canQueueWait(leadership)) {
+      this.#timer.cancel();
       this.#timer = null;
-      this.#isOverdue = false;
+      this.#hasPaidOff = isClientWriting && !this.#isOverdue;
     }
   }
 

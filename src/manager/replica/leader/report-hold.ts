@@ -11,7 +11,7 @@
  * - The order of the proposals does not change, and a report is still acknowledged only after its
  *   commit.
  *
- * Reasons: docs/decisions/cluster.md#the-cost-of-a-log-entry.
+ * Reasons: docs/decisions/code.md#reports-share-a-log-entry.
  */
 import type { ClusterState } from '../../../cluster/state/state.ts';
 import type { ReportItem } from '../../../model/command.ts';

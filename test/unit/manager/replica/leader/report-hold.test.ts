@@ -124,22 +124,25 @@ t.test('without a further write, each hold ends after its time', async (t) => {
   }
 });
 
-t.test('with no write in flight, a report is held only if the last hold has paid off', async (t) => {
-  const { sim, leader, success, report, reportDuringWrite } = await openCluster();
-  for (const id of ['b', 'c', 'd']) await sim.wait(sim.submit(leader, { id }));
+t.test(
+  'with no write in flight, a report is held only if the last hold has paid off',
+  async (t) => {
+    const { sim, leader, success, report, reportDuringWrite } = await openCluster();
+    for (const id of ['b', 'c', 'd']) await sim.wait(sim.submit(leader, { id }));
 
-  async function isHeldAlone(id: string): Promise<boolean> {
-    const sentAt = sim.scheduler.nowMs;
-    await sim.wait(report([success(id)]));
-    return sim.scheduler.nowMs - sentAt >= MAX_HOLD_MS;
-  }
+    async function isHeldAlone(id: string): Promise<boolean> {
+      const sentAt = sim.scheduler.nowMs;
+      await sim.wait(report([success(id)]));
+      return sim.scheduler.nowMs - sentAt >= MAX_HOLD_MS;
+    }
 
-  t.equal(await isHeldAlone('b'), false);
-  await reportDuringWrite();
-  await sim.wait(sim.submit(leader));
-  t.equal(await isHeldAlone('c'), true);
-  t.equal(await isHeldAlone('d'), false);
-});
+    t.equal(await isHeldAlone('b'), false);
+    await reportDuringWrite();
+    await sim.wait(sim.submit(leader));
+    t.equal(await isHeldAlone('c'), true);
+    t.equal(await isHeldAlone('d'), false);
+  },
+);
 
 t.test('a report is not held if somebody waits for it', async (t) => {
   await t.test('a caller of getTask', async (t) => {

@@ -40,7 +40,7 @@ export class ReportHold {
   /** Null unless reports are held. */
   #timer: Timer | null = null;
   #isOverdue = false;
-  /** Whether the previous hold has ended in time, and while a client was writing. */
+  /** Whether the previous hold has ended while a client was writing. */
   #hasPaidOff = false;
 
   constructor(options: ReportHoldOptions) {
@@ -68,7 +68,7 @@ export class ReportHold {
     } else if (this.#isOverdue || !this.#canQueueWait(leadership)) {
       this.#timer.cancel();
       this.#timer = null;
-      this.#hasPaidOff = isClientWriting && !this.#isOverdue;
+      this.#hasPaidOff = isClientWriting;
     }
   }
 

@@ -73,6 +73,7 @@ const loadPeer = createRequire(join(PEERS_FOLDER, 'package.json'));
 export const writeProgram = (queue: string, code: string, connection: object): string => `
 import { readFileSync, writeSync } from 'node:fs';
 import { FlowProducer, Queue, QueueEvents } from 'bullmq';
+import { Redis } from 'ioredis';
 const connection = ${JSON.stringify(connection)};
 const queue = new Queue(${JSON.stringify(queue)}, { connection });
 const toLine = (item) => (typeof item === 'string' ? item : JSON.stringify(item)) + '\\n';

@@ -26,12 +26,13 @@ const groups = Map.groupBy(jobs, (job) => job.failedReason.replace(/\\d+/g, ''))
 print(Array.from(groups, ([reason, { length }]) => ({ reason, length })));`;
 
 const printEvents = (count: number): string => `
-const redis = await queue.client;
+const redis = new Redis(connection);
 for (let read = 0, from = '-'; read < ${count}; read += 1000) {
   const page = await redis.xrange('bull:work:events', from, '+', 'COUNT', Math.min(1000, ${count}));
   print(page);
   from = '(' + page.at(-1)[0];
-}`;
+}
+redis.disconnect();`;
 
 async function work(input: Order): Promise<{ sent: string }> {
   if (input.order % 10 === 7) throw new Error(`order ${input.order} has no address`);

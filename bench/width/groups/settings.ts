@@ -97,9 +97,10 @@ export const settings: Group = async ({ site, bull, scaled, runBullProgram }) =>
     inBull(({ scheduled, queues }) =>
       runBullProgram(
         scheduled.name,
-        `const shared = { connection: await queue.client };
+        `const shared = { connection: new Redis(connection) };
          const names = ${JSON.stringify(queues.map(({ name }) => name))};
-         print(await Promise.all(names.map((name) => new Queue(name, shared).getJobCounts())));`,
+         print(await Promise.all(names.map((name) => new Queue(name, shared).getJobCounts())));
+         shared.connection.disconnect();`,
       ),
     ),
   );

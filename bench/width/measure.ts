@@ -9,7 +9,7 @@ import { Site } from './site.ts';
 
 export interface Sample {
   readonly ms: number;
-  /** The CPU time of this process and of its children. */
+  /** The CPU time of this process and of its descendants. */
   readonly cpuMs: number;
 }
 

@@ -15,9 +15,9 @@ function readTimes(pid: number, index: number): number {
   return (Number(fields[index]) + Number(fields[index + 1])) * 10;
 }
 
-/** Like `cpuMs`, for a process and its children, including those that have ended. */
-export function treeCpuMs(pid: number): number {
-  let ticks = 0;
+/** Like `cpuMs`, for a process and its descendants, including those that have ended. */
+export function treeCpuMs(root: number): number {
+  const processes: { pid: number; parent: number; ticks: number }[] = [];
   for (const name of readdirSync('/proc').filter(Number))
     try {
       const stat = readFileSync(`/proc/${name}/stat`, 'utf8');
@@ -25,12 +25,15 @@ export function treeCpuMs(pid: number): number {
         .slice(stat.lastIndexOf(')') + 2)
         .split(' ')
         .map(Number);
-      if (Number(name) === pid || fields[1] === pid)
-        for (const each of fields.slice(11, 15)) ticks += each;
+      const ticks = fields.slice(11, 15).reduce((sum, each) => sum + each);
+      processes.push({ pid: Number(name), parent: fields[1] as number, ticks });
     } catch {
       // It has just ended.
     }
-  return ticks * 10;
+
+  const tree = processes.filter(({ pid }) => pid === root);
+  for (const { pid } of tree) tree.push(...processes.filter(({ parent }) => parent === pid));
+  return tree.reduce((sum, { ticks }) => sum + ticks, 0) * 10;
 }
 
 /** How often the threads of a process have gone to sleep so far. */

@@ -83,6 +83,9 @@ const WINDOWS: Record<string, Omit<PayloadWindow, 'seconds' | 'tag'>> = {
 const toRateRow = (load: string): string =>
   `${WINDOWS[load]?.call === 'run' ? 'run' : 'tasks'}/s, ${load}`;
 
+const LOAD_PROGRAMS = { payload: 'payload-load.ts', latency: 'latency-load.ts' } as const;
+type LoadKind = keyof typeof LOAD_PROGRAMS;
+
 /** A process with workers and callers. */
 interface Load<Reply> {
   readonly pid: number;
@@ -105,7 +108,7 @@ interface System {
   readonly pids: readonly number[];
   /** The process of the leader; null for the peer. */
   findLeader(): Promise<number | null>;
-  load<Reply>(kind: 'payload' | 'latency'): Load<Reply>;
+  load<Reply>(kind: LoadKind): Load<Reply>;
   stop(): Promise<void>;
 }
 
@@ -128,8 +131,8 @@ async function startQuorate(managers: number, variant: '' | 'TLS' | 'base'): Pro
     name: nameOf(managers, variant),
     findLeader: async () => cluster.pid((await cluster.leader()).id),
     pids: cluster.addresses.map((_, at) => cluster.pid(at + 1)),
-    load: <Reply>(kind: string) =>
-      toLoad(startLoad<object, Reply>(`${kind}-load.ts`, root, nodeFlags), (window) => ({
+    load: <Reply>(kind: LoadKind) =>
+      toLoad(startLoad<object, Reply>(LOAD_PROGRAMS[kind], root, nodeFlags), (window) => ({
         ...window,
         managers: cluster.addresses,
         token: cluster.token,

@@ -92,7 +92,9 @@ export class Caller {
     limits = this.limitsFor(),
   ): Promise<OperationResult<Name>> {
     const { params = {}, query = {}, body: given = null } = input;
-    const body = ROUTES_WITH_TASKS.includes(name) ? mapTasks(given, withPayload) : given;
+    const body = ROUTES_WITH_TASKS.includes(name)
+      ? mapTasks(given, (task) => withPayload(task))
+      : given;
     return execute(this.context, name, { params, query, body } as RequestInput<Name>, limits);
   }
 

@@ -359,7 +359,7 @@ export class TaskCalls<Name extends string, Work extends AnyWork> {
 
     let prepared: TaskRequest;
     try {
-      prepared = withPayload(expandTask(task));
+      prepared = withPayload(expandTask(task), this.#batcher.compression);
     } catch (error) {
       settle(toRefusedResult(task.id, error));
       return;

@@ -152,6 +152,8 @@ export const RULES = {
   tokenRotation: 11,
   /** A finished task's record has the errors of its result and its last attempt only once. */
   sharedErrors: 12,
+  /** The input and the result of a task may be compressed with zstd. */
+  zstdPayloads: 12,
 } as const satisfies Record<string, number>;
 
 export type Rule = keyof typeof RULES;

@@ -195,7 +195,7 @@ const ROWS = {
       ),
     }),
     body: Type.Array(tasks.SubmitRequestSchema, { minItems: 1, maxItems: 10_000 }),
-    response: Type.Object({ results: Type.Array(tasks.SubmitResultSchema) }),
+    response: tasks.SubmitResultsSchema,
   },
   listTasks: {
     query: TaskQuerySchema,

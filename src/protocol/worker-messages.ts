@@ -17,8 +17,16 @@ export const WORKER_ROUTES = listRoutesWith('onWorkerConnection');
 export type WorkerRoute = RouteWith<'onWorkerConnection'>;
 
 export type FromWorker =
-  /** Requests a `leader` message; also a keepalive. The other fields are from the registration. */
-  | { readonly hello: true; readonly cluster?: ClusterRef; readonly node?: string }
+  /**
+   * Requests a `leader` message; also a keepalive. `cluster` and `node` are from the registration.
+   * Without `readsZstd`, the worker gets payloads in Brotli instead of zstd.
+   */
+  | {
+      readonly hello: true;
+      readonly readsZstd?: true;
+      readonly cluster?: ClusterRef;
+      readonly node?: string;
+    }
   /**
    * A call, whose response repeats `id`. `id` must be the first key, so that a manager can reject
    * the call without parsing it.

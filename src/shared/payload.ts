@@ -11,10 +11,11 @@
 
 import { isUtf8 } from 'node:buffer';
 import { types } from 'node:util';
-import { brotliCompressSync, brotliDecompressSync, constants } from 'node:zlib';
 import { MAX_JSON_DEPTH } from '../model/task.ts';
 import {
+  type Compression,
   type EncodedPayload,
+  hasEncoding,
   MAX_INLINE_CHARS,
   MAX_PAYLOAD_LENGTH,
   type SerializedValue,
@@ -34,6 +35,7 @@ import {
 } from '../model/util/json-numbers.ts';
 import { compactJson } from '../model/util/json-text.ts';
 import { isPlainJson } from '../model/util/plain-json.ts';
+import { COMPRESSION_NAMES, compress, decompress } from './compression.ts';
 
 /** An input or result cannot be read, because it is not what its sender declared. */
 export class InvalidPayloadError extends Error {
@@ -44,19 +46,19 @@ export class InvalidPayloadError extends Error {
 }
 shareAcrossCopies(InvalidPayloadError, 'InvalidPayloadError');
 
-/** PERF: the fastest setting, which also passes quickly over data that does not shrink. */
-const BROTLI_OPTIONS = { params: { [constants.BROTLI_PARAM_QUALITY]: 0 } };
-
 const hash = (bytes: Uint8Array): string =>
   process.getBuiltinModule('node:crypto').hash('sha256', bytes, 'base64');
 
-function encodeBytes(type: EncodedPayload['type'], plain: Buffer): EncodedPayload {
-  const compressed =
-    plain.length > MAX_INLINE_CHARS ? brotliCompressSync(plain, BROTLI_OPTIONS) : plain;
+function encodeBytes(
+  type: EncodedPayload['type'],
+  plain: Buffer,
+  compression: Compression,
+): EncodedPayload {
+  const compressed = plain.length > MAX_INLINE_CHARS ? compress(compression, plain) : plain;
   const isSmaller = compressed.length < plain.length;
   return {
     type,
-    encoding: isSmaller ? 'br' : 'identity',
+    encoding: isSmaller ? compression : 'identity',
     length: plain.length,
     sha256: hash(plain),
     data: (isSmaller ? compressed : plain).toString('base64'),
@@ -76,8 +78,8 @@ export const isInline = (payload: SerializedValue): boolean =>
   typeof payload === 'string' && payload.length <= MAX_INLINE_CHARS && !NOT_VERBATIM.test(payload);
 
 /** Returns a short text as it is, and any other as an EncodedPayload. It need not be valid JSON. */
-export const encodeText = (text: string): SerializedValue =>
-  isInline(text) ? text : encodeBytes('json', Buffer.from(text));
+export const encodeText = (text: string, compression: Compression = 'br'): SerializedValue =>
+  isInline(text) ? text : encodeBytes('json', Buffer.from(text), compression);
 
 /**
  * Returns the form in which the API stores `payload`, or the `plain` JSON if there is no payload.
@@ -103,6 +105,11 @@ export const identify = (payload: SerializedValue): string =>
 export const limitedBytes = (payload: SerializedValue): number =>
   Math.max(compressedBytes(payload), typeof payload === 'string' ? 0 : payload.length);
 
+interface EncodeOptions {
+  readonly hasTypedArray?: boolean;
+  readonly compression?: Compression;
+}
+
 /**
  * Like `encodeText`, for a value or bytes. Returns or throws what JSON.stringify does if it fails.
  * Any other typed array becomes an array of numbers. An empty typed array leaves no trace in the
@@ -110,18 +117,20 @@ export const limitedBytes = (payload: SerializedValue): number =>
  */
 export function encodeValue(
   value: unknown,
-  { hasTypedArray = false } = {},
+  { hasTypedArray = false, compression = 'br' }: EncodeOptions = {},
 ): SerializedValue | undefined {
-  if (types.isUint8Array(value))
-    return encodeBytes('bytes', Buffer.from(value.buffer, value.byteOffset, value.length));
-  if (isPlainJson(value)) return encodeText(JSON.stringify(value));
+  if (types.isUint8Array(value)) {
+    const bytes = Buffer.from(value.buffer, value.byteOffset, value.length);
+    return encodeBytes('bytes', bytes, compression);
+  }
+  if (isPlainJson(value)) return encodeText(JSON.stringify(value), compression);
 
   const text: string | undefined = stringifyPayload(value);
   if (text === undefined) return text;
 
   // PERF: a converter makes JSON.stringify much slower, so first look for what a typed array becomes.
   const needsConversion = hasTypedArray || text.includes('{"0":');
-  return encodeText(needsConversion ? stringifyPayload(value, toPlainArray) : text);
+  return encodeText(needsConversion ? stringifyPayload(value, toPlainArray) : text, compression);
 }
 
 const toPlainArray = (part: unknown): unknown => (types.isTypedArray(part) ? [...part] : part);
@@ -135,18 +144,26 @@ export function expand(payload: SerializedValue): Buffer {
     throw new InvalidPayloadError(`it declares more than ${MAX_PAYLOAD_LENGTH} bytes`);
 
   let plain: Buffer = Buffer.from(data, 'base64');
-  try {
-    // PERF: if the output fits into a single chunk with room to spare, zlib need not copy it.
-    if (encoding === 'br')
-      plain = brotliDecompressSync(plain, { chunkSize: length + 64, maxOutputLength: length || 1 });
-  } catch {
-    throw new InvalidPayloadError(`its data is not Brotli of ${length} bytes`);
+  if (encoding !== 'identity') {
+    try {
+      plain = decompress(encoding, plain, length);
+    } catch {
+      const name = COMPRESSION_NAMES[encoding];
+      throw new InvalidPayloadError(`its data is not ${name} of ${length} bytes`);
+    }
   }
 
   if (plain.length !== length)
     throw new InvalidPayloadError(`it has ${plain.length} bytes, and declares ${length}`);
   if (hash(plain) !== sha256) throw new InvalidPayloadError('its data has another SHA-256');
   return plain;
+}
+
+/** The same value for a peer that does not know zstd. An invalid payload stays invalid. */
+export function toBrotli(payload: EncodedPayload): EncodedPayload {
+  const plain = nullIfInvalid(() => expand(payload));
+  const data = plain === null ? '' : compress('br', plain).toString('base64');
+  return { ...payload, encoding: 'br', data };
 }
 
 export const isBytes = (
@@ -274,6 +291,11 @@ export function findHolders(part: unknown, found: Holder[] = []): Holder[] {
   }
   return found;
 }
+
+export const findZstdHolders = (response: unknown): (Holder & { payload: EncodedPayload })[] =>
+  findHolders(response).filter((holder): holder is Holder & { payload: EncodedPayload } =>
+    hasEncoding(holder.payload, 'zstd'),
+  );
 
 /**
  * Calls `decode` for each payload. An invalid payload stays, and its holder gets `payloadError`.

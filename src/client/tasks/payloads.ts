@@ -1,29 +1,40 @@
 /* Replaces the inputs of tasks by their payloads, which is the serialized form that is sent. */
 
-import type { SerializedValue } from '../../model/tasks/payload.ts';
+import { type Compression, hasEncoding, type SerializedValue } from '../../model/tasks/payload.ts';
 import type { TaskRequest } from '../../protocol/schemas/tasks.ts';
-import { encodeValue } from '../../shared/payload.ts';
+import { encodeValue, toBrotli } from '../../shared/payload.ts';
 
 /**
  * Serializes the inputs of a handler. PERF: doing this early lets the garbage collector free the
  * input objects at once. Otherwise each collection would copy them until the response has arrived.
  */
-export function withPayload(task: TaskRequest): TaskRequest {
+export function withPayload(task: TaskRequest, compression: Compression = 'br'): TaskRequest {
   if (task?.run?.type !== 'handler') return task;
   const { input, ...run } = task.run;
   try {
     if (input != null && run.payload === undefined)
-      return { ...task, run: Object.assign(run, { payload: serialize(input) }) };
+      return { ...task, run: Object.assign(run, { payload: serialize(input, compression) }) };
     if (task.array?.inputs === undefined) return task;
     const { inputs, ...array } = task.array;
-    return { ...task, array: { ...array, payloads: inputs.map(serialize) } };
+    return {
+      ...task,
+      array: { ...array, payloads: inputs.map((element) => serialize(element, 'br')) },
+    };
   } catch {
     // Leave the task as it is. The error will be reported when the request is sent.
     return task;
   }
 }
 
-const serialize = (input: unknown): SerializedValue => encodeValue(input) ?? 'null';
+const serialize = (input: unknown, compression: Compression): SerializedValue =>
+  encodeValue(input, { compression }) ?? 'null';
+
+/** Returns the same task for a cluster that does not accept zstd, or `task` itself if it has none. */
+export function withoutZstd<Task extends TaskRequest>(task: Task): Task {
+  const { run } = task;
+  if (run?.type !== 'handler' || !hasEncoding(run.payload, 'zstd')) return task;
+  return { ...task, run: { ...run, payload: toBrotli(run.payload) } };
+}
 
 /** The usual size of a handler's task without its input. */
 const OPTIONS_BYTES = 256;

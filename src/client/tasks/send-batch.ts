@@ -1,16 +1,19 @@
 /*
  * Sends one batch of submits, until each of its tasks has an outcome. `execute` (retry.ts) already
- * repeats a request that gets no response. This file handles the two responses after which the
+ * repeats a request that gets no response. This file handles the three responses after which the
  * client must send a different request:
  *
  * - Some tasks have failed with an error that can be retried. Only those tasks are sent again.
  * - The request is rejected as a whole, because one task is invalid or the body is too large. The
  *   batch is halved again and again, so that only the task at fault is rejected.
+ * - The cluster has accepted zstd before, but refuses it now, because an older backup has been
+ *   restored. The batch is sent again with Brotli.
  *
  * A task is *ambiguous* if an earlier request may have committed it without the client knowing.
  * Every later request inherits that ambiguity, and the deadline of the first request.
  */
 
+import type { Compression } from '../../model/tasks/payload.ts';
 import {
   formatFieldProblem,
   fromProblem,
@@ -27,6 +30,7 @@ import {
   overloadBackoffMs,
   type RetryContext,
 } from '../transport/retry.ts';
+import { withoutZstd } from './payloads.ts';
 import { mayHaveBeenSubmitted } from './refused-repeat.ts';
 
 /** A task whose caller waits for the outcome. */
@@ -70,6 +74,8 @@ type SubmitResponse<Kind> = Extract<OperationResult<'submitTasks'>, { readonly k
 const SLOW_BYTES_PER_MS = 64;
 
 export class BatchSender {
+  /** Every cluster accepts Brotli. A response says if this cluster also accepts zstd. */
+  compression: Compression = 'br';
   readonly #options: BatchOptions;
   readonly #clock: Clock;
 
@@ -122,7 +128,8 @@ export class BatchSender {
     startedAt: number,
   ): BatchRequest[] {
     const { batch } = request;
-    const { results } = response;
+    const { results, acceptsZstd } = response;
+    if (acceptsZstd) this.compression = 'zstd';
     if (results.length !== batch.length)
       throw new QuorateError(
         'internal',
@@ -160,26 +167,35 @@ export class BatchSender {
       return [];
     }
 
+    // A manager of 0.14.0 finds zstd invalid, and a later one names the unfinished upgrade.
+    const mayBeZstd = problem.code === 'invalidRequest' || problem.code === 'upgradeUnfinished';
+    const inBrotli = mayBeZstd ? toBrotliBatch(batch) : null;
+    if (inBrotli !== null) {
+      this.compression = 'br';
+      return this.#sendInTurn([inBrotli], deadlineAt, ambiguousSince);
+    }
+
     const mayBeOneTask = problem.code === 'invalidRequest' || problem.code === 'bodyTooLarge';
     if (!mayBeOneTask) throw fromProblem(problem);
     if (batch.length === 1) {
       rejectAlone(batch[0] as Submission, problem);
       return [];
     }
-    return this.#halve(batch, deadlineAt, ambiguousSince);
+    const middle = Math.floor(batch.length / 2);
+    const halves = [batch.slice(0, middle), batch.slice(middle)];
+    return this.#sendInTurn(halves, deadlineAt, ambiguousSince);
   }
 
-  /** This is a generator, because the second half gets only the time that the first has left. */
-  *#halve(
-    batch: readonly Submission[],
+  /** This is a generator, because each batch gets only the time that those before it have left. */
+  *#sendInTurn(
+    batches: readonly (readonly Submission[])[],
     deadlineAt: number,
     ambiguousSince: number | undefined,
   ): Generator<BatchRequest> {
-    const middle = Math.floor(batch.length / 2);
-    for (const half of [batch.slice(0, middle), batch.slice(middle)]) {
+    for (const batch of batches) {
       const timeoutMs = Math.floor(deadlineAt - this.#clock.nowMs());
-      if (timeoutMs > 0) yield { batch: half, timeoutMs, waitMs: 0, ambiguousSince };
-      else this.#failUnsent(half);
+      if (timeoutMs > 0) yield { batch, timeoutMs, waitMs: 0, ambiguousSince };
+      else this.#failUnsent(batch);
     }
   }
 
@@ -188,6 +204,15 @@ export class BatchSender {
     const detail = `the submit did not succeed within ${this.#options.timeoutMs} ms: the request that it shared with other tasks was rejected, and no time was left to send it separately. Try again`;
     for (const submission of batch) submission.fail(new QuorateError('overloaded', detail));
   }
+}
+
+/** Returns null if no task of the batch uses zstd. */
+function toBrotliBatch(batch: readonly Submission[]): Submission[] | null {
+  const converted = batch.map((submission) => ({
+    ...submission,
+    task: withoutZstd(submission.task),
+  }));
+  return converted.some(({ task }, index) => task !== batch[index]?.task) ? converted : null;
 }
 
 /** Settles the only task of a rejected request. */

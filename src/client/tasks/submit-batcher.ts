@@ -11,6 +11,7 @@
  *   holds its response briefly, to include the results of quick tasks, which saves a poll.
  */
 
+import type { Compression } from '../../model/tasks/payload.ts';
 import { QuorateError } from '../../protocol/errors.ts';
 import type { Clock } from '../../shared/clock.ts';
 import { getOrderKey } from './group-order.ts';
@@ -59,6 +60,11 @@ export class SubmitBatcher {
   constructor(options: BatchOptions) {
     this.#sender = new BatchSender(options);
     this.#clock = options.context.clock;
+  }
+
+  /** How to compress the inputs of new tasks. */
+  get compression(): Compression {
+    return this.#sender.compression;
   }
 
   add(submission: Submission): void {

@@ -4,7 +4,7 @@ import type { WebSocket } from 'ws';
 import { isId } from '../../model/ids.ts';
 import type { RequestInput } from '../../protocol/http.ts';
 import type { LocalRequest } from '../../protocol/local-messages.ts';
-import type { RouteName } from '../../protocol/routes.ts';
+import { type RouteName, ZSTD_HEADER } from '../../protocol/routes.ts';
 import {
   GOING_AWAY,
   MAX_SOCKET_BODY_BYTES,
@@ -134,7 +134,7 @@ export class SubmitTransport extends HttpTransport {
     const { WebSocket } = await import('ws');
     const webSocket = new WebSocket(`ws://${url.host}${SOCKETS[route].path}`, {
       agent,
-      headers: { ...this.#headers, host: url.host },
+      headers: { ...this.#headers, host: url.host, [ZSTD_HEADER]: '1' },
       perMessageDeflate: false,
       maxPayload: MAX_RESPONSE_BYTES,
       handshakeTimeout: MAX_IDLE_MS,

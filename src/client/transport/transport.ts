@@ -16,6 +16,7 @@ import {
   type RouteName,
   routes,
   TIMEOUT_HEADER,
+  ZSTD_HEADER,
 } from '../../protocol/routes.ts';
 import type { AssignmentUpdate } from '../../protocol/schemas/workers.ts';
 import { bearer, needsTls, pinsCa } from '../../protocol/token.ts';
@@ -386,6 +387,7 @@ export class HttpTransport implements Transport {
     // An array of names and values would be faster, but OpenTelemetry's HTTP instrumentation
     // garbles such arrays.
     const headers: Record<string, string | number> = { host: url.host, [PAYLOADS_HEADER]: '1' };
+    headers[ZSTD_HEADER] = '1';
     headers[TIMEOUT_HEADER] = Math.round(leftMs);
     if (method !== 'GET') headers['content-length'] = Buffer.byteLength(body ?? '');
     if (body !== null) headers['content-type'] = 'application/json';

@@ -6,11 +6,12 @@
 
 import { crc32 } from 'node:zlib';
 import type { TaskSpec } from '../../model/task.ts';
-import type {
-  EncodedPayload,
-  Payload,
-  SerializedValue,
-  StoredValue,
+import {
+  ENCODINGS,
+  type EncodedPayload,
+  type Payload,
+  type SerializedValue,
+  type StoredValue,
 } from '../../model/tasks/payload.ts';
 import { asBuffer, CodecError } from './bytes.ts';
 
@@ -89,7 +90,7 @@ export const toReference = (payload: Payload, id = payload.id): Payload => ({
   storedBytes: payload.storedBytes,
   checksum: payload.checksum,
   type: payload.type === 'bytes' ? 'bytes' : 'json',
-  encoding: payload.encoding === 'br' ? 'br' : 'identity',
+  encoding: ENCODINGS.find((name) => name === payload.encoding) ?? 'identity',
   length: payload.length,
   sha256: Buffer.from(payload.sha256).toString(),
 });

@@ -1,10 +1,11 @@
 import { EventEmitter } from 'node:events';
+import type { IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
 import { problem, QuorateError } from '../../protocol/errors.ts';
 import { contracts } from '../../protocol/http.ts';
 import type { WriteStamp } from '../../protocol/late-write-headers.ts';
 import type { LocalCall, LocalRequest, LocalResponse } from '../../protocol/local-messages.ts';
-import { isLongPoll, routes } from '../../protocol/routes.ts';
+import { isLongPoll, routes, ZSTD_HEADER } from '../../protocol/routes.ts';
 import type { Clock, Timer } from '../../shared/clock.ts';
 import { toPatience } from '../overload/caller-timeouts.ts';
 import { MAX_DELAY_MS, type Patience } from '../overload/work-lane.ts';
@@ -22,6 +23,7 @@ import { classifyRoute, parseInTurn } from './http/queueing.ts';
 import type { Replies } from './http/replies.ts';
 import { serializeResponse } from './http/result-text.ts';
 import { queryCoercion } from './http/validate.ts';
+import { replaceZstd } from './replace-zstd.ts';
 
 /** The manager shares all of these with its HTTP server. */
 export interface LocalServerOptions {
@@ -43,6 +45,7 @@ class OpenCall extends EventEmitter implements CallContext {
   readonly respond: (response: LocalResponse) => void;
   /** The caller's connection, or null for a caller in this process. */
   readonly socket: Socket | null;
+  readonly readsZstd: boolean;
   caller: Caller | null = null;
   beginForwarding: CallContext['beginForwarding'];
   isBusy = false;
@@ -54,11 +57,12 @@ class OpenCall extends EventEmitter implements CallContext {
   #controller: AbortController | null = null;
   #isAborted = false;
 
-  constructor(request: LocalCall, respond: OpenCall['respond'], socket: Socket | null) {
+  constructor(request: LocalCall, respond: OpenCall['respond'], upgrade: IncomingMessage | null) {
     super();
     this.request = request;
     this.respond = respond;
-    this.socket = socket;
+    this.socket = upgrade?.socket ?? null;
+    this.readsZstd = upgrade === null || upgrade.headers[ZSTD_HEADER] === '1';
   }
 
   get stamp(): WriteStamp | undefined {
@@ -108,10 +112,13 @@ export class LocalServer {
     this.#options = options;
   }
 
-  /** Returns the function that takes the requests of one transport. It never throws. */
+  /**
+   * Returns the function that takes the requests of one transport. It never throws. `upgrade` is
+   * the request that has opened a submit socket.
+   */
   connect(
     respond: (response: LocalResponse) => void,
-    socket: Socket | null = null,
+    upgrade: IncomingMessage | null = null,
   ): (request: LocalRequest) => void {
     const { authorizer, clock } = this.#options;
     if (authorizer !== null)
@@ -123,7 +130,7 @@ export class LocalServer {
     return (request) => {
       const { id } = request;
       if (request.type === 'call') {
-        const call = new OpenCall(request, respond, socket);
+        const call = new OpenCall(request, respond, upgrade);
         calls.set(id, call);
         this.#open.add(call);
         call.on('close', () => {
@@ -220,7 +227,7 @@ export class LocalServer {
   }
 
   async #handle(call: OpenCall, body: unknown): Promise<void> {
-    const { handlers, replies, clock } = this.#options;
+    const { handlers, replies, work, clock } = this.#options;
     const { id, route, params, query } = call.request;
     const handle = handlers[route] as (input: unknown, context: CallContext) => Promise<unknown>;
     const startedAt = clock.nowMs();
@@ -239,6 +246,7 @@ export class LocalServer {
         call.respond({ id, text: '[]' });
         return;
       }
+      if (!call.readsZstd) await replaceZstd(response, work, 'request');
       call.end({ id, text: serializeResponse(route, response) });
     } catch (error) {
       this.#fail(call, error);

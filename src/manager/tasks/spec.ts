@@ -8,6 +8,7 @@ import { getCorrectedMs, toOptionTime } from '../../model/dates.ts';
 import type { TaskId } from '../../model/ids.ts';
 import { type FullSpec, hasDates, MAX_JSON_DEPTH, type ParameterValues } from '../../model/task.ts';
 import { EXPLICIT_LOST_ATTEMPTS } from '../../model/tasks/attempts.ts';
+import type { Compression } from '../../model/tasks/payload.ts';
 import { compressedBytes } from '../../model/tasks/payload-size.ts';
 import { withOptions } from '../../model/tasks/spec.ts';
 import { stringifyJson } from '../../model/util/json-numbers.ts';
@@ -19,6 +20,7 @@ import type { Replica } from '../replica/replica.ts';
 import { formatTooEarly } from '../shared/errors.ts';
 import { largerThan, measureJson, NOT_A_NUMBER, TOO_DEEP } from '../shared/json-size.ts';
 import { type Caller, checkRunPermission } from '../shared/roles.ts';
+import { findGatedZstd } from './compression.ts';
 import {
   countOrderedWork,
   hasLinks,
@@ -49,12 +51,16 @@ export interface Rejection extends Partial<FieldProblem> {
   readonly detail: string;
 }
 
-/** Converts a request into the task that is stored. The request must have passed `validateTask`. */
+/**
+ * Converts a request into the task that is stored. The request must have passed `validateTask`.
+ * `compression` applies to an input that its sender has not encoded.
+ */
 export const toTaskSpec = (
   { state }: Replica,
   request: TaskRequest,
   id: TaskId,
   caller: Caller | null,
+  compression: Compression = 'br',
 ): FullSpec => {
   // The callback converts dates to cluster time. A time of 0 means that the option is not set.
   let spec = specFromRequest(request, id, caller?.name, caller?.token, (time) =>
@@ -70,7 +76,7 @@ export const toTaskSpec = (
 
   // A caller that sends plain JSON, or any text, leaves the encoding to this manager.
   if (typeof spec.input === 'string') {
-    const input = encodeText(spec.input);
+    const input = encodeText(spec.input, compression);
     if (input !== spec.input) spec = { ...spec, input: toStoredValue(input) };
   }
 
@@ -94,7 +100,9 @@ export function validateTask(
 
   const { state, members } = deps.replica;
   // An option is gated until the cluster has been upgraded to the version that introduced it.
-  const gatedOption = findGatedOption(request, state.version.number, members.versions.own);
+  const gatedOption =
+    findGatedOption(request, state.version.number, members.versions.own) ??
+    findGatedZstd(state, request);
   if (gatedOption !== null) {
     const reason = formatTooEarly(gatedOption, state.version);
     return toRejection(id, { path: [], reason }, 'upgradeUnfinished');

@@ -8,12 +8,16 @@ export const MAX_INLINE_CHARS = 2048;
 /** The maximum size of a decompressed payload in bytes, whatever limits the managers have. */
 export const MAX_PAYLOAD_LENGTH = 16 << 20;
 
+/** br: Brotli (RFC 7932). zstd: Zstandard (RFC 8878), only for a task's own input and result. */
+export const ENCODINGS = ['identity', 'br', 'zstd'] as const;
+export type Encoding = (typeof ENCODINGS)[number];
+export type Compression = Exclude<Encoding, 'identity'>;
+
 /** What the sender declares about a payload. Managers trust none of it; readers check it. */
 export interface PayloadHeader {
   /** json: a JSON text in UTF-8. bytes: a Uint8Array. */
   readonly type: 'json' | 'bytes';
-  /** br: compressed with Brotli (RFC 7932). */
-  readonly encoding: 'identity' | 'br';
+  readonly encoding: Encoding;
   /** The number of bytes without compression. */
   readonly length: number;
   /** The SHA-256 of the bytes without compression, in base64. */
@@ -44,6 +48,11 @@ export interface Payload extends PayloadHeader {
    */
   readonly data?: Uint8Array | string;
 }
+
+export const hasEncoding = (
+  payload: SerializedValue | undefined,
+  encoding: Compression,
+): payload is EncodedPayload => typeof payload === 'object' && payload.encoding === encoding;
 
 /** Reads a payload of a task in the state, without decoding it. */
 export type PayloadReader = (payload: Payload) => EncodedPayload;

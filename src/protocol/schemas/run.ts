@@ -3,43 +3,47 @@
 import { Type } from 'typebox';
 import { CONTAINER_ROWS, PROGRAM_ROWS, WORDS } from '../../model/options/run.ts';
 import { PREVIEW } from '../../model/stability.ts';
+import { ENCODINGS, type Encoding } from '../../model/tasks/payload.ts';
 import { MAX_IMAGE_CHARS } from '../image-name.ts';
 import { Closed, closed, Id } from './common.ts';
 import { requestFields } from './options.ts';
 
-const EncodedPayloadSchema = Type.Object(
-  {
-    type: Type.Enum(['json', 'bytes'], {
-      description: 'The type of the data. `json` means a JSON text in UTF-8',
-    }),
-    encoding: Type.Enum(['identity', 'br'], {
-      description: 'How the data is compressed. `br` means Brotli',
-    }),
-    length: Type.Integer({
-      minimum: 0,
-      maximum: Number.MAX_SAFE_INTEGER,
-      description: 'The number of bytes without compression',
-    }),
-    sha256: Type.String({
-      pattern: '^[A-Za-z0-9+/]{43}=$',
-      description: 'The SHA-256 of the bytes without compression, in base64',
-    }),
-    data: Type.String({ description: 'The data in base64' }),
-  },
-  { ...closed, description: 'Bytes, or compressed JSON' },
-);
+const encodedPayload = (encodings: readonly Encoding[]) =>
+  Type.Object(
+    {
+      type: Type.Enum(['json', 'bytes'], {
+        description: 'The type of the data. `json` means a JSON text in UTF-8',
+      }),
+      // All payloads have one static type, whichever encodings their field allows.
+      encoding: Type.Enum(encodings as typeof ENCODINGS, {
+        description: 'How the data is compressed. `br` means Brotli',
+      }),
+      length: Type.Integer({
+        minimum: 0,
+        maximum: Number.MAX_SAFE_INTEGER,
+        description: 'The number of bytes without compression',
+      }),
+      sha256: Type.String({
+        pattern: '^[A-Za-z0-9+/]{43}=$',
+        description: 'The SHA-256 of the bytes without compression, in base64',
+      }),
+      data: Type.String({ description: 'The data in base64' }),
+    },
+    { ...closed, description: 'Bytes, or compressed JSON' },
+  );
 
-export const PayloadSchema = Type.Union(
-  [Type.String({ description: 'A JSON text' }), EncodedPayloadSchema],
-  {
+const payload = (encodings: readonly Encoding[]) =>
+  Type.Union([Type.String({ description: 'A JSON text' }), encodedPayload(encodings)], {
     description:
-      'An `input` or `value` in serialized form. A response only has JSON values in this form if the request has the header `x-quorate-payloads: 1`',
-  },
-);
+      'An `input` or `value` in serialized form. A response only has JSON values in this form if the request has the header `x-quorate-payloads: 1`, and uses `zstd` only with `x-quorate-zstd: 1`',
+  });
+
+/** Histories and arrays have no zstd, because their readers get them just as they are stored. */
+export const PayloadSchema = payload(['identity', 'br']);
 
 /** The fields beside an `input` or `value`. */
 export const PAYLOAD_FIELDS = {
-  payload: Type.Optional(PayloadSchema),
+  payload: Type.Optional(payload(ENCODINGS)),
   payloadError: Type.Optional(
     Type.String({
       maxLength: 1000,

@@ -293,6 +293,15 @@ export const SubmitResultSchema = Type.Object({
  * null unless the task was rejected.
  */
 export type SubmitResult = Static<typeof SubmitResultSchema>;
+export const SubmitResultsSchema = Type.Object({
+  results: Type.Array(SubmitResultSchema),
+  acceptsZstd: Type.Optional(
+    Type.Boolean({
+      ...INTERNAL,
+      description: 'True if an input used Brotli, although the cluster accepts zstd',
+    }),
+  ),
+});
 
 export const ProgressSchema = Type.Object({
   fraction: Nullable(Type.Number({ minimum: 0, maximum: 1 })),
@@ -551,6 +560,7 @@ export const SignalBodySchema = Closed({
   requestId: RequestId,
   value: Type.Optional(Type.Unknown()),
   ...PAYLOAD_FIELDS,
+  payload: Type.Optional(PayloadSchema),
 });
 
 export const BulkProgressSchema = Type.Object({

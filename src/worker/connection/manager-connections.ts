@@ -326,6 +326,7 @@ export class ManagerConnections {
     const sentAt = this.#clock.nowMs();
     this.#write(connection, {
       hello: true,
+      readsZstd: true,
       ...(this.#cluster === null ? {} : { cluster: this.#cluster }),
       ...(this.#nodeId === null ? {} : { node: this.#nodeId }),
     });

@@ -19,5 +19,5 @@ run_tests() { node --test --test-reporter=./test/runner/reporter.ts "$@"; }
 SEEDS=1..20 run_tests test/simulation/restarts/restarts.long.ts
 # These two tests spend most of their time waiting, so they can share the machine.
 run_tests --test-concurrency=2 test/compatibility/upgrade/{store,stalled-queue}.ts
-run_tests --test-concurrency=1 test/compatibility/upgrade/{skipping,joining,backup,timelines,agent,sagas,new-rules,dashboard,rollout,cluster,installer}.ts
+run_tests --test-concurrency=1 test/compatibility/upgrade/{skipping,joining,backup,timelines,agent,sagas,new-rules,payloads,dashboard,rollout,cluster,installer}.ts
 node test/chaos/upgrade.ts --base "$BASE_BUILD" "$@"

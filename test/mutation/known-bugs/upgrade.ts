@@ -6,8 +6,8 @@ export const UPGRADE: readonly Mutant[] = [
     'new-field-too-early',
     'a field of the newer build is written before all managers know it: the older ones drop it from their records',
     'src/manager/tasks/spec.ts',
-    'const gatedOption = findGatedOption(request, state.version.number, members.versions.own);',
-    'const gatedOption = findGatedOption(request, state.version.number + 1, members.versions.own);',
+    'findGatedOption(request, state.version.number, members.versions.own)',
+    'findGatedOption(request, state.version.number + 1, members.versions.own)',
     sim('upgrades', 5, 'cluster version'),
   ),
   mutant(

@@ -3,6 +3,7 @@
  * before its cluster version has taken effect, the previous release will fail after a rollback. These
  * tests fail when a name is added, to remind you that the name needs a gate.
  */
+
 import { ROLES } from '../../../src/model/access/credentials.ts';
 import { VOLUME_CONTENTS } from '../../../src/model/backups/volumes.ts';
 import { CHANNEL_FORMATS } from '../../../src/model/channel.ts';
@@ -11,6 +12,7 @@ import { HEALTH_STATES, ROLLOUT_STATES } from '../../../src/model/service.ts';
 import { APPENDED_KINDS } from '../../../src/model/steps/history.ts';
 import { ATTEMPT_OUTCOMES, CONDITIONS, TASK_STATES } from '../../../src/model/task.ts';
 import { TASK_KINDS } from '../../../src/model/tasks/kind.ts';
+import { ENCODINGS } from '../../../src/model/tasks/payload.ts';
 import type { Rule } from '../../../src/model/versions.ts';
 import t from '../../support/exact-tap.ts';
 
@@ -46,6 +48,7 @@ const STORED_NAMES: readonly StoredNames[] = [
   },
   { list: HEALTH_STATES, version9: 'waiting starting healthy unhealthy restarting stopping' },
   { list: ROLLOUT_STATES, version9: 'progressing complete rollingBack rolledBack failed' },
+  { list: ENCODINGS, version9: 'identity br', later: { zstd: 'zstdPayloads' } },
   { list: VOLUME_CONTENTS, version9: 'tar.gz dump.gz' },
   { list: CHANNEL_FORMATS, version9: 'slack discord ntfy alertmanager heartbeat' },
 ];

@@ -11,7 +11,7 @@ import {
   toStampHeaders,
 } from '../../../protocol/late-write-headers.ts';
 import type { LocalCall, LocalResponse } from '../../../protocol/local-messages.ts';
-import { PAYLOADS_HEADER, routes, TIMEOUT_HEADER } from '../../../protocol/routes.ts';
+import { PAYLOADS_HEADER, routes, TIMEOUT_HEADER, ZSTD_HEADER } from '../../../protocol/routes.ts';
 import {
   GOING_AWAY,
   MAX_SOCKET_BODY_BYTES,
@@ -43,6 +43,7 @@ const SDK_HEADERS: ReadonlySet<string> = new Set([
   'content-type',
   'authorization',
   PAYLOADS_HEADER,
+  ZSTD_HEADER,
   TIMEOUT_HEADER,
   TERM_HEADER,
   CALL_HEADER,
@@ -148,7 +149,7 @@ class SubmitConnection {
     this.route = route;
     this.upgrade = upgrade;
     this.#webSocket = webSocket;
-    this.#post = calls.connect((response) => this.#respond(response), upgrade.socket);
+    this.#post = calls.connect((response) => this.#respond(response), upgrade);
     this.#clock = clock;
     this.#idleTimer = clock.after(MAX_IDLE_MS, () => this.end());
 

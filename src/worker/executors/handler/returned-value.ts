@@ -1,5 +1,7 @@
 /** Turns the value that a handler has returned into the outcome of its attempt. */
+
 import { types } from 'node:util';
+import { hasTaskRule } from '../../../model/steps/task-rules.ts';
 import { INVALID_RESULT } from '../../../model/steps/undo.ts';
 import { MAX_JSON_DEPTH } from '../../../model/task.ts';
 import { compressedBytes } from '../../../model/tasks/payload-size.ts';
@@ -25,12 +27,16 @@ export function valueToOutcome(
 ): ExecutionOutcome {
   if (value === undefined || value === null) return createOutcome('succeeded', {});
   const isExact = hasExactValues(assignment);
+  const compression = hasTaskRule(assignment, 'zstdPayloads') ? 'zstd' : 'br';
   const invalidResult = (message: string) => toInvalidResult(message, isExact);
 
   let encoded: ReturnType<typeof encodeValue>;
   try {
     encoded = isExact
-      ? encodeValue(toResultJson(value, () => new SecretMask(secrets)))
+      ? encodeValue(
+          toResultJson(value, () => new SecretMask(secrets)),
+          { compression },
+        )
       : encodeLoosely(value);
   } catch (error) {
     return invalidResult(`the handler's result cannot be written as JSON: ${safeString(error)}`);

@@ -56,7 +56,7 @@ export function splitReport(
       const result =
         item.result === undefined
           ? NO_RESULT
-          : withValue(filterResult(withoutValue(item.result)), item.result, maxValueBytes);
+          : filterResult(withValue(withoutValue(item.result), item.result, maxValueBytes));
       const stored = toStoredEnded(item, result);
       addToBatches(batches, stored, weighRead(stored.taskId) + measureResult(result));
     }

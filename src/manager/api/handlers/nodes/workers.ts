@@ -44,6 +44,7 @@ import { superseded, tooManyCalls } from '../../../shared/errors.ts';
 import { measureJson } from '../../../shared/json-size.ts';
 import { weighPackReads } from '../../../shared/pack-reads.ts';
 import { type Caller, requireOwnNode } from '../../../shared/roles.ts';
+import { dropGatedZstd } from '../../../tasks/compression.ts';
 import { TaskIds } from '../../../tasks/ids.ts';
 import {
   ownershipError,
@@ -95,8 +96,11 @@ export function workerHandlers(options: HandlersOptions) {
   const versions = replica.members.versions.own;
 
   /** Resets the fields that managers of the previous release could not read during an upgrade. */
-  const allowedResult = (reported: AttemptResult): AttemptResult =>
-    resetGatedFields(NO_RESULT, reported, versions.results, replica.state.version.number);
+  const allowedResult = (reported: AttemptResult): AttemptResult => {
+    const { state } = replica;
+    const result = dropGatedZstd(state, reported);
+    return resetGatedFields(NO_RESULT, result, versions.results, state.version.number);
+  };
 
   return implement({
     registerNode: async ({ body }, { caller }) => {

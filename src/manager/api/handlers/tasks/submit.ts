@@ -30,6 +30,7 @@ import type {
 import type { Replica } from '../../../replica/replica.ts';
 import { MAX_PAGE_BYTES, measureView } from '../../../shared/page-size.ts';
 import type { Caller } from '../../../shared/roles.ts';
+import { chooseCompression } from '../../../tasks/compression.ts';
 import { untilExpanded } from '../../../tasks/dependencies.ts';
 import { type SubmitDeps, toTaskSpec, validateTask } from '../../../tasks/spec.ts';
 import type { CallContext } from '../../api.ts';
@@ -55,7 +56,7 @@ export async function submitOne(
   const bytesOrRejection = validateTask(deps, request, id, caller);
   if (typeof bytesOrRejection !== 'number') throw fromProblem(bytesOrRejection);
 
-  const task = toTaskSpec(deps.replica, request, id, caller);
+  const task = toTaskSpec(deps.replica, request, id, caller, chooseCompression(deps.replica.state));
   return submitSpec(deps.replica, task, bytesOrRejection, request.callerId);
 }
 

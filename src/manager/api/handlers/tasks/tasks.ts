@@ -19,6 +19,7 @@ import { tooManyCalls } from '../../../shared/errors.ts';
 import { weighPackReads } from '../../../shared/pack-reads.ts';
 import { measureValue } from '../../../shared/value-size.ts';
 import { toDate } from '../../../summaries/services.ts';
+import { refuseGatedZstd, shouldOfferZstd } from '../../../tasks/compression.ts';
 import { TaskIds } from '../../../tasks/ids.ts';
 import { requireDuration } from '../../../tasks/options.ts';
 import { type CallContext, implement } from '../../api.ts';
@@ -71,9 +72,10 @@ function submitHandlers({ replica, config, clock, random }: HandlersOptions) {
 
     submitTasks: async ({ query, body }, context) => {
       const waitMs = requireDuration('wait', query.wait);
+      refuseGatedZstd(replica.state, body);
       const results = await submitMany(submitDeps, body, context.caller ?? null);
       if (waitMs > 0) await awaitResults(replica, results, waitMs, context);
-      return { results };
+      return shouldOfferZstd(replica.state, body) ? { results, acceptsZstd: true } : { results };
     },
 
     rerunTask: ({ params, body }, { caller }) => rerunTask(submitDeps, params.id, body.id, caller),

@@ -1,12 +1,13 @@
 /*
  * A value arrives as it was sent, or its call fails (docs/decisions/code.md#the-sdk). A task that
  * began its steps or checkpoints under 0.13.0 keeps the conversions of that release to its end,
- * because its replay must see what its first run saw.
+ * because its replay must see what its first run saw (handler/loose-values.ts).
  */
+
 import { hasTaskRule } from '../../model/steps/task-rules.ts';
-import { toPrintedNumber } from '../../model/util/json-numbers.ts';
 import type { Assignment } from '../../protocol/schemas/workers.ts';
-import { type Decoder, decodeText, decodeValue, isBytes } from '../../shared/payload.ts';
+import { type Decoder, decodeText, decodeValue } from '../../shared/payload.ts';
+import { decodeLoosely } from './handler/loose-values.ts';
 
 export const hasExactValues = (assignment: Assignment): boolean =>
   hasTaskRule(assignment, 'exactValues');
@@ -18,8 +19,3 @@ export const getDecoder = (assignment: Assignment): Decoder =>
 /** The same for a handler in another process, which gets the stored text. */
 export const getProcessDecoder = (assignment: Assignment): Decoder =>
   hasExactValues(assignment) ? decodeText : decodeLoosely;
-
-const decodeLoosely: Decoder = (payload) => {
-  const value = decodeValue(payload, toPrintedNumber);
-  return isBytes(payload) ? new Uint8Array(value as Buffer) : value;
-};

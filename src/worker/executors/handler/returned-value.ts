@@ -1,6 +1,5 @@
 /** Turns the value that a handler has returned into the outcome of its attempt. */
 
-import { types } from 'node:util';
 import { hasTaskRule } from '../../../model/steps/task-rules.ts';
 import { INVALID_RESULT } from '../../../model/steps/undo.ts';
 import { MAX_JSON_DEPTH } from '../../../model/task.ts';
@@ -17,7 +16,7 @@ import {
 } from '../executor.ts';
 import { SecretMask } from '../secret-mask.ts';
 import { hasExactValues } from '../value-rule.ts';
-import { checkJsonLoss, isCollection } from './json-loss.ts';
+import { encodeLoosely } from './loose-values.ts';
 import { toResultJson } from './result-json.ts';
 
 export function valueToOutcome(
@@ -63,18 +62,6 @@ function toInvalidResult(message: string, isExact: boolean): ExecutionOutcome {
   const outcome = codedFailure(INVALID_RESULT.code, message, { nonRetryable: true });
   if (!isExact) return outcome;
   return { ...outcome, result: { ...outcome.result, errors: [{ ...INVALID_RESULT, message }] } };
-}
-
-/** For a task without exact values. */
-function encodeLoosely(value: unknown): ReturnType<typeof encodeValue> {
-  const encoded = encodeValue(value);
-
-  let hasEmptyTypedArray = false;
-  checkJsonLoss(value, (part) => {
-    hasEmptyTypedArray ||= types.isTypedArray(part) && part.length === 0;
-    return isCollection(part);
-  });
-  return hasEmptyTypedArray ? encodeValue(value, { hasTypedArray: true }) : encoded;
 }
 
 /** Clients that read plain JSON would reject a value that nests too deeply. */

@@ -19,11 +19,10 @@ import { stringifyJson } from '../../../../model/util/json-numbers.ts';
 import type { ChildTask } from '../../../../protocol/handlers.ts';
 import type { Assignment, ChildRequest } from '../../../../protocol/schemas/workers.ts';
 import { encodeValue, limitedBytes } from '../../../../shared/payload.ts';
-import { isError } from '../../describe-thrown.ts';
 import { codedError } from '../../errors.ts';
 import type { SecretMask } from '../../secret-mask.ts';
 import { hasExactValues } from '../../value-rule.ts';
-import { checkJsonLoss } from '../json-loss.ts';
+import { checkJsonLoss, splitLoosely, toLooseCheckpoint } from '../loose-values.ts';
 import type { StoredPart } from './restored-values.ts';
 import { splitValue } from './stored-values.ts';
 
@@ -82,15 +81,7 @@ export function encodeCheckpoint(
   assignment: Assignment,
 ): SerializedValue {
   if (hasExactValues(assignment)) return encodeStored(name, value, mask, assignment);
-
-  let hasError = false;
-  // The callback says which losses matter. It excuses errors, and notes that there is one.
-  checkJsonLoss(value, (part) => {
-    hasError ||= isError(part);
-    return !isError(part);
-  });
-  const json = hasError ? splitValue(name, value, mask, { isExact: false }).json : value;
-  return encodeJson(name, json, mask);
+  return encodeJson(name, toLooseCheckpoint(name, value, mask), mask);
 }
 
 /** Encodes the value of a step. `parts` describes what JSON cannot hold, such as a Date. */
@@ -104,7 +95,8 @@ export function encodeStepValue(
   // PERF: most steps return nothing, and a part would cost each of them a further entry.
   if (isExact && value === undefined) return { parts: [] };
 
-  const { json, parts, buffers } = splitValue(name, value, mask, { isExact });
+  const split = isExact ? splitValue : splitLoosely;
+  const { json, parts, buffers } = split(name, value, mask);
   for (const bytes of buffers) checkSecrets(name, bytes.toString(), mask);
   return { payload: encodeJson(name, json, mask), parts };
 }

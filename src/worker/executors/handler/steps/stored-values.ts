@@ -7,8 +7,6 @@
  * - A built-in value keeps its kind (value-kinds.ts).
  * - An instance of another class keeps its fields, or those of its `toJSON`. What it has lost is
  *   recorded too (lost-members.ts), so that the task fails only if the handler uses that.
- *
- * A task without exact values (../../value-rule.ts) gets only the parts that 0.13.0 can read.
  */
 import { types } from 'node:util';
 import { MAX_JSON_DEPTH } from '../../../../model/task.ts';
@@ -57,7 +55,7 @@ const MAX_VISITS = 1 << 21;
 /** These properties get no marker, because `await` and JSON read them from any object. */
 const NEVER_MARKED = new Set(['constructor', 'then', 'toJSON']);
 
-interface SplitValue {
+export interface SplitValue {
   /** JSON, or bytes if those are the whole value. */
   readonly json: unknown;
   readonly parts: StoredPart[];
@@ -65,37 +63,21 @@ interface SplitValue {
   readonly buffers: Buffer[];
 }
 
-/** Throws a TypeError for an iterator, and for a value that is too deep or large. */
-export function splitValue(
-  step: string,
-  value: unknown,
-  mask: SecretMask,
-  { isExact }: { readonly isExact: boolean },
-): SplitValue {
-  if (types.isUint8Array(value)) {
-    const needsKind = isExact && !Buffer.isBuffer(value);
-    return {
-      json: value,
-      parts: needsKind ? [{ kind: 'Uint8Array', paths: [[]] }] : [],
-      buffers: [],
-    };
-  }
+export const splitValue = (step: string, value: unknown, mask: SecretMask): SplitValue =>
+  new ValueSplitter(step, mask).split(value);
 
-  const splitter = new ValueSplitter(step, mask, isExact);
-  const json = splitter.copy(value);
-  return { json, parts: [...splitter.parts.values()], buffers: splitter.buffers };
-}
-
-/** Walks through one value. It returns a copy for JSON, and collects the parts on the way. */
-class ValueSplitter {
+/**
+ * Walks through one value. It returns a copy for JSON, and collects the parts on the way. The
+ * protected members serve the subclass in ../loose-values.ts.
+ */
+export class ValueSplitter {
   /** The key is the part's own JSON, or its shape, so that equal parts are merged. */
   readonly parts = new Map<string | Shape, StoredPart>();
   readonly buffers: Buffer[] = [];
   readonly #step: string;
   readonly #mask: SecretMask;
-  readonly #isExact: boolean;
   /** The keys, and the objects, that lead from the root to the value that is being copied. */
-  readonly #path: (string | number)[] = [];
+  protected readonly path: (string | number)[] = [];
   readonly #parents: unknown[] = [];
   readonly #membersByPrototype = new Map<unknown, string[]>();
   readonly #classesByPrototype = new Map<unknown, string[]>();
@@ -107,13 +89,25 @@ class ValueSplitter {
   };
   #visits = 0;
 
-  constructor(step: string, mask: SecretMask, isExact: boolean) {
+  constructor(step: string, mask: SecretMask) {
     this.#step = step;
     this.#mask = mask;
-    this.#isExact = isExact;
   }
 
-  copy(value: unknown): unknown {
+  /** Throws a TypeError for an iterator, and for a value that is too deep or large. */
+  split(value: unknown): SplitValue {
+    if (types.isUint8Array(value)) {
+      const parts: StoredPart[] = Buffer.isBuffer(value)
+        ? []
+        : [{ kind: 'Uint8Array', paths: [[]] }];
+      return { json: value, parts, buffers: [] };
+    }
+
+    const json = this.copy(value);
+    return { json, parts: [...this.parts.values()], buffers: this.buffers };
+  }
+
+  protected copy(value: unknown): unknown {
     this.#visits += 1;
     if (this.#visits > MAX_VISITS)
       throw codedError(
@@ -121,50 +115,42 @@ class ValueSplitter {
         `the value of '${this.#step}' has too many parts: return only those that you need`,
       );
 
-    if (typeof value !== 'object' || value === null) return this.#copyPrimitive(value);
+    if (typeof value !== 'object' || value === null) return this.copyPrimitive(value);
     if (types.isBoxedPrimitive(value)) return value;
     if (isError(value)) return this.#copyError(value);
-    return this.#isExact ? this.#copyExactly(value) : this.#copyLoosely(value);
+    return this.copyObject(value);
   }
 
-  #copyPrimitive(value: unknown): unknown {
+  protected copyPrimitive(value: unknown): unknown {
     if (typeof value === 'number' && !Number.isFinite(value)) {
-      this.#addPart({ number: String(value) });
+      this.addPart({ number: String(value) });
       return null;
     }
-    if (typeof value === 'bigint') return this.#copyBigInt(value);
-    if (!this.#isExact) return value;
+    if (typeof value === 'bigint') return this.copyBigInt(value);
 
-    if (Object.is(value, -0)) this.#addPart({ number: '-0' });
-    if (value === undefined) this.#addPart({ kind: 'undefined' });
+    if (Object.is(value, -0)) this.addPart({ number: '-0' });
+    if (value === undefined) this.addPart({ kind: 'undefined' });
     return value;
   }
 
-  /** The encoder writes a large bigint as digits. A small one would come back as a number. */
-  #copyBigInt(value: bigint): unknown {
-    if (this.#isExact) {
-      this.#addPart({ kind: 'bigint' });
-      return String(value);
-    }
-
-    if (!Number.isSafeInteger(Number(value)) || hasToJson(value)) return value;
-    this.#addPart({ bigint: String(value) });
-    return null;
+  protected copyBigInt(value: bigint): unknown {
+    this.addPart({ kind: 'bigint' });
+    return String(value);
   }
 
   /** Also returns plain JSON, for readers that do not restore errors, such as the API. */
   #copyError(error: Error): unknown {
-    this.#addPart({ error: storeError(error, this.#mask), hasToJson: hasToJson(error) });
+    this.addPart({ error: storeError(error, this.#mask), hasToJson: hasToJson(error) });
     return toErrorJson(error, this.#mask);
   }
 
-  #copyExactly(object: object): unknown {
+  protected copyObject(object: object): unknown {
     this.#addClasses(listLostClasses(object));
     const restored = instances.get(object);
     if (restored !== undefined) {
       this.#addShape(restored.shape);
-      if (restored.scalar === undefined) return this.#copyFields(object, object);
-      this.#addPart({ scalar: restored.scalar });
+      if (restored.scalar === undefined) return this.copyFields(object, object);
+      this.addPart({ scalar: restored.scalar });
       return (object as { toJSON(): unknown }).toJSON();
     }
 
@@ -175,8 +161,8 @@ class ValueSplitter {
     if (kind !== null) return this.#copyKind(object, kind);
     if (hasToJson(object)) return this.#copyByToJson(object);
 
-    this.#refuseCollection(object);
-    if (prototype === null) this.#addPart({ kind: 'dictionary' });
+    this.refuseCollection(object);
+    if (prototype === null) this.addPart({ kind: 'dictionary' });
     return this.#copyInstance(object);
   }
 
@@ -190,19 +176,19 @@ class ValueSplitter {
     if (members.some((member) => member === value || this.#isLost(member)))
       return this.#copyInstance(value);
 
-    this.#addPart({ kind });
-    if (types.isRegExp(value) && value.lastIndex > 0) this.#addPart({ lastIndex: value.lastIndex });
+    this.addPart({ kind });
+    if (types.isRegExp(value) && value.lastIndex > 0) this.addPart({ lastIndex: value.lastIndex });
     const areKeysContent = isBytes || kind === 'RawJSON';
     const fields = areKeysContent ? [] : Object.keys(value);
     const lostEarlier = losses.get(value)?.lost ?? [];
-    this.#addLoss(value, [...fields, ...lostEarlier, ...listSubclassMembers(value, kind)]);
-    return Array.isArray(json) ? this.#copyFields(json, value) : json;
+    this.addLoss(value, [...fields, ...lostEarlier, ...listSubclassMembers(value, kind)]);
+    return Array.isArray(json) ? this.copyFields(json, value) : json;
   }
 
   #copyInstance(object: object): unknown {
     if (Array.isArray(object)) {
       const added = object.constructor === Array ? [] : listSubclassMembers(object, 'Array');
-      return this.#copyFields(
+      return this.copyFields(
         object,
         object,
         added.filter((name) => !(name in [])),
@@ -214,7 +200,7 @@ class ValueSplitter {
       // Libraries test their rows and streams with `instanceof`, and go on if the answer is false.
       if (!hasToJson(object) && !isOpaque(object)) this.#addClasses(this.#watchClasses(object));
     }
-    return this.#copyFields(object, object);
+    return this.copyFields(object, object);
   }
 
   /** Returns the names of the instance's classes, whose `instanceof` will fail for a copy. */
@@ -226,113 +212,86 @@ class ValueSplitter {
   }
 
   #addClasses(classes: readonly string[]): void {
-    if (classes.length > 0) this.#addPart({ classes });
+    if (classes.length > 0) this.addPart({ classes });
   }
 
   /** An object with `toJSON`, such as an ORM's row, loses whatever its JSON leaves out. */
   #copyByToJson(object: { toJSON(key: string): unknown }): unknown {
-    const result = object.toJSON(String(this.#path.at(-1) ?? ''));
+    const result = object.toJSON(String(this.path.at(-1) ?? ''));
     if (result === object) return this.#copyInstance(object);
 
     if (typeof result !== 'object' || result === null) {
-      this.#addPart({ scalar: describeScalar(object, result ?? null) });
+      this.addPart({ scalar: describeScalar(object, result ?? null) });
       this.#addShapeOf(object, 'scalar');
       return result ?? null;
     }
     if (isOpaque(result) || isError(result)) return this.copy(result);
 
-    const json = withOriginals(this.#withId(object, result), () => object) as object;
+    const json = withOriginals(this.withId(object, result), () => object) as object;
     if (!Array.isArray(json) && isInstance(object)) this.#addShapeOf(object, 'toJson');
     const ownNames = Array.isArray(object) ? [] : Object.keys(object);
-    const hidden = [...ownNames, ...this.#listLostGetters(object, json)];
-    return this.#copyFields(
+    const hidden = [...ownNames, ...this.listLostGetters(object, json)];
+    return this.copyFields(
       json,
       object,
       hidden.filter((name) => !(name in json)),
     );
   }
 
-  /** As in 0.13.0, a date becomes a string, and a typed array becomes an array of numbers. */
-  #copyLoosely(object: object): unknown {
-    if (hasToJson(object)) return this.#copyLooselyByToJson(object);
-    if (types.isTypedArray(object)) return this.copy([...object]);
-    this.#refuseCollection(object);
-
-    const hasHiddenState = isOpaque(object);
-    const inherited = this.#listInherited(object, hasHiddenState ? 'all' : 'getters');
-    const symbols = [...SYMBOLS].flatMap(([name, symbol]) =>
-      hasHiddenState && symbol in object ? name : [],
-    );
-    return this.#copyFields(object, object, [...inherited, ...symbols]);
+  protected withId(row: object, json: object): object {
+    return this.listInherited(row, 'getters').includes('id') ? withId(row, json) : json;
   }
 
-  #copyLooselyByToJson(object: { toJSON(key: string): unknown }): unknown {
-    // A Buffer gets no markers. `Buffer.from` accepts the JSON form of a Buffer, but first reads
-    // `buffer` and `length` to find out what it was given.
-    const getters = ArrayBuffer.isView(object) ? [] : this.#listInherited(object, 'getters');
-    if (getters.length === 0) return object;
-
-    // The result is returned in a wrapper, so that the encoder does not call `toJSON` a second
-    // time.
-    const result = object.toJSON(String(this.#path.at(-1) ?? ''));
-    const hasFields = typeof result === 'object' && result !== null && !isOpaque(result);
-    if (!hasFields || result === object) return { toJSON: () => result };
-
-    const json = this.#withId(object, result);
-    this.#addLoss(object, this.#listLostGetters(object, json));
-    return { toJSON: () => json };
-  }
-
-  #withId(row: object, json: object): object {
-    return this.#listInherited(row, 'getters').includes('id') ? withId(row, json) : json;
-  }
-
-  #listLostGetters(row: object, json: object): string[] {
-    return this.#listInherited(row, 'getters').filter(
+  protected listLostGetters(row: object, json: object): string[] {
+    return this.listInherited(row, 'getters').filter(
       (name) => !Object.hasOwn(json, name) && !isUnsetField(row, name),
     );
   }
 
-  #refuseCollection(object: object): void {
-    if (isCollection(object)) throw toLossError(formatPath(this.#path) + describeLostPart(object));
+  protected refuseCollection(object: object): void {
+    if (isCollection(object)) throw toLossError(formatPath(this.path) + describeLostPart(object));
   }
 
   /**
    * Copies the fields of `source`, which is `owner` itself or holds its data. `hidden` names further
    * properties that `owner` loses, unless they are stored after all.
    */
-  #copyFields(source: object, owner: object, hidden: readonly string[] = []): unknown {
-    if (this.#path.length >= MAX_JSON_DEPTH)
-      throw toLossError(`${formatPath(this.#path)} nests deeper than ${MAX_JSON_DEPTH} levels`);
+  protected copyFields(source: object, owner: object, hidden: readonly string[] = []): unknown {
+    if (this.path.length >= MAX_JSON_DEPTH)
+      throw toLossError(`${formatPath(this.path)} nests deeper than ${MAX_JSON_DEPTH} levels`);
 
     const isArray = Array.isArray(source);
     // PERF: an object without a prototype is slow, and only a field named `__proto__` needs one.
     const empty = Object.hasOwn(source, '__proto__') ? Object.create(null) : {};
     const json: Fields = isArray ? new Array(source.length) : empty;
     const lost: string[] = [];
-    // A promise in a field of an instance is an ORM's lazy relation.
-    const hasRelations = this.#isExact && !isArray && isInstance(owner);
+    const hasRelations = !isArray && this.hasRelations(owner);
 
     this.#parents.push(owner);
     for (const key of isArray ? source.keys() : listStoredKeys(source as Fields)) {
       const field = (source as Fields)[key];
-      this.#path.push(key);
+      this.path.push(key);
       if (this.#isLost(field) || (hasRelations && isThenable(field))) lost.push(String(key));
       else json[key] = this.copy(field);
-      this.#path.pop();
+      this.path.pop();
     }
-    if (this.#isExact && !isArray && !isInstance(owner)) this.#copySymbolFields(source, json);
+    if (!isArray && !isInstance(owner)) this.copySymbolFields(source, json);
     this.#parents.pop();
 
     for (const name of [...listOwnNames(source), ...hidden]) {
       if (!Object.hasOwn(json, name)) lost.push(name);
     }
-    this.#addLoss(owner, lost);
+    this.addLoss(owner, lost);
     return json;
   }
 
+  /** A promise in a field of an instance is an ORM's lazy relation. */
+  protected hasRelations(owner: object): boolean {
+    return isInstance(owner);
+  }
+
   /** Copies fields such as `[Op.gt]` of Sequelize. Only `Symbol.for` can find a symbol again. */
-  #copySymbolFields(source: object, json: Fields): void {
+  protected copySymbolFields(source: object, json: Fields): void {
     for (const key of Object.getOwnPropertySymbols(source)) {
       const symbol = Symbol.keyFor(key);
       if (symbol === undefined || !Object.prototype.propertyIsEnumerable.call(source, key))
@@ -343,12 +302,12 @@ class ValueSplitter {
       const name = String(key);
       if (Object.hasOwn(json, name))
         throw toLossError(
-          `${formatPath(this.#path)} has both a symbol and a string as the key ${name}`,
+          `${formatPath(this.path)} has both a symbol and a string as the key ${name}`,
         );
-      this.#addPart({ symbol });
-      this.#path.push(name);
+      this.addPart({ symbol });
+      this.path.push(name);
       json[name] = this.copy(field);
-      this.#path.pop();
+      this.path.pop();
     }
   }
 
@@ -359,7 +318,7 @@ class ValueSplitter {
     return typeof field === 'symbol';
   }
 
-  #listInherited(object: object, wanted: 'getters' | 'all'): string[] {
+  protected listInherited(object: object, wanted: 'getters' | 'all'): string[] {
     const prototype = Object.getPrototypeOf(object);
     if (prototype === Object.prototype || prototype === Array.prototype) return [];
     return getOrCreate(this.#membersByPrototype, prototype, () => listClassMembers(object, wanted));
@@ -377,11 +336,11 @@ class ValueSplitter {
   }
 
   #addShape(shape: Shape): void {
-    this.#addPart({ shape }, shape);
+    this.addPart({ shape }, shape);
   }
 
   /** Records that these properties of the current object must become markers. */
-  #addLoss(object: object, names: readonly string[]): void {
+  protected addLoss(object: object, names: readonly string[]): void {
     if (names.length === 0) return;
 
     const lost = [...new Set(names)].filter((name) => {
@@ -390,13 +349,12 @@ class ValueSplitter {
       return !NEVER_MARKED.has(name);
     });
     const className = getClassName(object);
-    if (lost.length > 0)
-      this.#addPart({ step: this.#step, className, ...losses.get(object), lost });
+    if (lost.length > 0) this.addPart({ step: this.#step, className, ...losses.get(object), lost });
   }
 
-  #addPart(part: Part, key: string | Shape = JSON.stringify(part)): void {
+  protected addPart(part: Part, key: string | Shape = JSON.stringify(part)): void {
     getOrCreate(this.parts, key, (): StoredPart => ({ ...part, paths: [] })).paths.push([
-      ...this.#path,
+      ...this.path,
     ]);
   }
 }

@@ -238,7 +238,7 @@ export function payloadContains(
   const bytes = nullIfInvalid(() => expand(payload));
   if (bytes === null) return false;
   if (ignoreCase) return foldCase(bytes.toString()).includes(foldCase(text));
-  // A search for a string, instead of for its bytes, has aborted Node.js 24.24.
+  // Node.js 26.1 aborts if it searches for a string with half of a surrogate pair (26.15 does not).
   return bytes.includes(Buffer.from(text));
 }
 

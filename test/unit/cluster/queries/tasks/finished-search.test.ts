@@ -393,7 +393,7 @@ t.test(
 );
 
 t.test(
-  "a user's text is searched for as bytes, because a string can abort Node.js 24",
+  "a user's text is searched for as bytes, because a string can abort Node.js 26.1",
   async (t) => {
     const archive = await Archive.open();
     const request = { run: { type: 'handler', name: 'mail', input: ['needle', PADDING] } };

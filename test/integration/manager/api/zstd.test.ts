@@ -8,7 +8,7 @@ import { QuorateClient } from '../../../../src/client/index.ts';
 import type { EncodedPayload } from '../../../../src/model/tasks/payload.ts';
 import type { ClusterVersion } from '../../../../src/model/versions.ts';
 import { PAYLOADS_HEADER, ZSTD_HEADER } from '../../../../src/protocol/routes.ts';
-import { SUBMIT_SOCKET_PATH } from '../../../../src/protocol/submit-socket.ts';
+import { SOCKETS } from '../../../../src/protocol/submit-socket.ts';
 import { WORKER_CONNECT_PATH } from '../../../../src/protocol/worker-messages.ts';
 import { encodeValue } from '../../../../src/shared/payload.ts';
 import { Worker } from '../../../../src/worker/index.ts';
@@ -163,7 +163,7 @@ t.test('on a submit socket, each reader gets what it can read', async (t) => {
     [{}, BROTLI],
     [NEW_READER, ZSTD],
   ] as const) {
-    const exchange = await connect(t, await cluster.leads(), SUBMIT_SOCKET_PATH, headers);
+    const exchange = await connect(t, await cluster.leads(), SOCKETS.submitTasks.path, headers);
     const { results } = JSON.parse(await exchange(call, ({ text }) => text));
     t.same(results[0].result.payload, payload);
   }

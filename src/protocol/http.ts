@@ -195,7 +195,7 @@ const ROWS = {
       ),
     }),
     body: Type.Array(tasks.SubmitRequestSchema, { minItems: 1, maxItems: 10_000 }),
-    response: tasks.SubmitResultsSchema,
+    response: tasks.SubmitTasksResponseSchema,
   },
   listTasks: {
     query: TaskQuerySchema,

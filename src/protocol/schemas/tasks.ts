@@ -293,7 +293,7 @@ export const SubmitResultSchema = Type.Object({
  * null unless the task was rejected.
  */
 export type SubmitResult = Static<typeof SubmitResultSchema>;
-export const SubmitResultsSchema = Type.Object({
+export const SubmitTasksResponseSchema = Type.Object({
   results: Type.Array(SubmitResultSchema),
   acceptsZstd: Type.Optional(
     Type.Boolean({

@@ -35,7 +35,9 @@ async function startApplication(t: Test, release: Release, managers: string[]) {
 }
 
 async function checkPayloads(t: Test): Promise<void> {
-  const mixed = await startMixedCluster(t, temporary(t), { plainText: 'the clients and workers of this test have no tokens' });
+  const mixed = await startMixedCluster(t, temporary(t), {
+    plainText: 'the clients and workers of this test have no tokens',
+  });
   const { cluster, run, verify, lead, changeManager } = mixed;
   const managers = MANAGERS.map((id) => cluster.addressOf(id));
   const clients = {

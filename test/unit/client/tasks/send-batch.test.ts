@@ -8,10 +8,12 @@
 
 import { toRejectedResult } from '../../../../src/client/errors.ts';
 import { QuorateClient, type QuorateError } from '../../../../src/client/index.ts';
+import type { EncodedPayload } from '../../../../src/model/tasks/payload.ts';
 import { FakeCluster, refusal } from '../../../support/client/fake-cluster.ts';
 import t from '../../../support/exact-tap.ts';
 import { ManualClock } from '../../../support/manual-clock.ts';
 import { seededRandom } from '../../../support/seeded-random.ts';
+import { setUp } from '../helpers.ts';
 
 /** Submits two tasks. Together they are too large, and each half finds the cluster overloaded. */
 function submitTwoTasks({ requestTimeout = 10_000, losesFirstResponse = false }) {
@@ -82,4 +84,34 @@ t.test('a task that may have been committed is never reported as overloaded', as
   await clock.advance(30_000);
 
   t.same(errorCodes, ['outcomeUnknown', 'outcomeUnknown']);
+});
+
+t.test('a batch in zstd is sent again in Brotli if a manager of 0.14.0 is back', async (t) => {
+  const { clock, cluster, client } = setUp();
+  const input = 'large '.repeat(1000);
+  const encodings: string[][] = [];
+  cluster.intercept = ({ name, input: { body } }) => {
+    if (name !== 'submitTasks') return null;
+    const tasks = body as { id: string; run: { payload: EncodedPayload } }[];
+    encodings.push(tasks.map(({ run }) => run.payload.encoding));
+    if (encodings.at(-1)?.includes('zstd')) return refusal('invalidRequest');
+    if (encodings.length > 1) return null;
+
+    const result = {
+      id: 'a',
+      state: 'pending',
+      existing: false,
+      revision: 1,
+      error: null,
+    } as const;
+    return { kind: 'ok', response: { results: [result], acceptsZstd: true } };
+  };
+
+  for (const ids of [['a'], ['b', 'c'], ['d']]) {
+    const submits = Promise.all(ids.map((id) => client.submit('work', input, { id })));
+    await clock.advance(1000);
+    await submits;
+  }
+  t.same(encodings, [['br'], ['zstd', 'zstd'], ['br', 'br'], ['br']]);
+  t.same([...cluster.tasks.keys()], ['b', 'c', 'd']);
 });

@@ -99,7 +99,7 @@ t.test(
       [A, B, C],
       'there is a connection to every manager before there is a leader',
     );
-    t.same(socketTo(A).sent, [{ hello: true }]);
+    t.same(socketTo(A).sent, [{ hello: true, readsZstd: true }]);
 
     announce(B, { term: 1, address: A, ready: false });
     t.equal(target(), null, 'a follower names the leader, which has not invited this worker yet');
@@ -153,8 +153,11 @@ t.test(
     connections.handle({ type: 'addManagers', addresses: [C], cluster });
     connections.handle({ type: 'addManagers', addresses: [C], cluster });
     await settle();
-    t.same(socketTo(A).sent, [{ hello: true }, { hello: true, cluster }]);
-    t.same(socketTo(C).sent, [{ hello: true, cluster }]);
+    t.same(socketTo(A).sent, [
+      { hello: true, readsZstd: true },
+      { hello: true, readsZstd: true, cluster },
+    ]);
+    t.same(socketTo(C).sent, [{ hello: true, readsZstd: true, cluster }]);
 
     socketTo(B).events.onClosed('reset');
     await clock.until(
@@ -163,7 +166,7 @@ t.test(
       10_000,
     );
     await settle();
-    t.same(socketTo(B).sent, [{ hello: true, cluster }]);
+    t.same(socketTo(B).sent, [{ hello: true, readsZstd: true, cluster }]);
     t.equal(
       socketTo(B).cluster,
       'c',
@@ -441,7 +444,7 @@ t.test('a worker that registers sends heartbeats, and does not claim its node ye
   connections.handle({ type: 'heartbeat', config });
   await clock.advance(1000);
   t.same(socketTo(A).sent, [
-    { hello: true },
+    { hello: true, readsZstd: true },
     { heartbeat: { ...heartbeat, blockedMs: 0 }, ack: 0 },
   ]);
 });

@@ -104,7 +104,7 @@ t.test('a batch in zstd is sent again in Brotli if a manager of 0.14.0 is back',
       revision: 1,
       error: null,
     } as const;
-    return { kind: 'ok', response: { results: [result], acceptsZstd: true } };
+    return { kind: 'ok', response: { results: [result], acceptsZstd: true } as never };
   };
 
   for (const ids of [['a'], ['b', 'c'], ['d']]) {

@@ -49,11 +49,15 @@ shareAcrossCopies(InvalidPayloadError, 'InvalidPayloadError');
 const hash = (bytes: Uint8Array): string =>
   process.getBuiltinModule('node:crypto').hash('sha256', bytes, 'base64');
 
+/** PERF: zstd takes longer to set up, which makes Brotli the cheaper one for less than this. */
+const MIN_ZSTD_BYTES = 4 << 10;
+
 function encodeBytes(
   type: EncodedPayload['type'],
   plain: Buffer,
-  compression: Compression,
+  preferred: Compression,
 ): EncodedPayload {
+  const compression = plain.length < MIN_ZSTD_BYTES ? 'br' : preferred;
   const compressed = plain.length > MAX_INLINE_CHARS ? compress(compression, plain) : plain;
   const isSmaller = compressed.length < plain.length;
   return {

@@ -32,6 +32,7 @@ t.test('a value is the same in zstd and in Brotli', async (t) => {
     t.equal(identify(payload), identify(toBrotli(payload)));
   }
   t.equal(inZstd(randomBytes(5000)).encoding, 'identity', 'data that does not shrink');
+  t.equal(inZstd(Buffer.alloc(4000)).encoding, 'br', 'a small payload');
   t.ok(payloadContains(inZstd(LARGE), 'row 499 é'));
 });
 

@@ -6,8 +6,8 @@ export const SDK: readonly Mutant[] = [
   mutant(
     'gave-up-and-succeeded',
     'a handler that returns because of its signal counts as succeeded',
-    'src/worker/executors/handler/attempt.ts',
-    ' && !this.#noticedStop);',
+    'src/worker/executors/handler/stopping.ts',
+    ' && !this.isNoticed);',
     ');',
     CONTRACT,
   ),

@@ -526,8 +526,8 @@ const worker: readonly Mutant[] = [
   mutant(
     'listener-ends-the-worker',
     "an error thrown in a handler's abort listener kills the worker, because it is not attributed to the attempt",
-    'src/worker/executors/handler/attempt.ts',
-    'runAs(this, () => abortAndWatch(controller, reason, onNoticed))',
+    'src/worker/executors/handler/attempt-signals.ts',
+    'runAs(this.#attempt, () => abortAndWatch(controller, reason, onNoticed))',
     'abortAndWatch(controller, reason, onNoticed)',
     unit('handler: stop aborts the signal with the reason'),
   ),

@@ -3,25 +3,18 @@
  * with its input and a context, and the returned value or the thrown error becomes the outcome.
  * Three things complicate that:
  *
- * - A function cannot be killed. `stop` aborts the context's signal, and ends the attempt after a
- *   grace period even if the function is still running. So the end of the attempt (`#hasOutcome`)
- *   can come before the end of the function (`#isRunOver`).
+ * - A function cannot be killed, so a stop may end the attempt while the function is still running
+ *   (stopping.ts). The end of the attempt (`#hasOutcome`) can then come before the end of the
+ *   function (`#isRunOver`).
  * - If the handler uses steps, checkpoints or `emit`, a `Steps` object decides when its run ends
  *   (steps/steps.ts). For example, the task may be suspended while the function awaits a sleep.
  * - Instead of calling the function, an attempt may continue the run that the previous attempt has
- *   suspended (kept-runs.ts).
+ *   suspended (hand-over.ts).
  *
  * An attempt normally goes through `#call`, `onHandlerEnd` (the function has settled), `#onRunEnd`
- * (its steps are stored, too) and `#end`. A stop goes through these stages:
- *
- * 1. `stop` records the first reason, and aborts the signals.
- * 2. A batched item may first wait for its batch's call, which other items need (`#deferGrace`).
- * 3. The grace period, which users know as the stop timeout, runs (`#endWithin`).
- * 4. `#onGraceEnded` ends the attempt. Only a preempted handler that has not noticed the stop may
- *    go on, until it returns or is stopped for another reason.
+ * (its steps are stored, too) and `end`.
  */
 import type { HistoryEntry } from '../../../model/steps/history.ts';
-import { STOPPED_IN_BATCH } from '../../../model/tasks/attempts.ts';
 import { formatErrorChain } from '../../../model/tasks/error-text.ts';
 import {
   type AnySchema,
@@ -39,33 +32,29 @@ import { countHandler } from '../../shared/native-hang-limit.ts';
 import { describeThrown } from '../describe-thrown.ts';
 import { errorToOutcome, StoppedError, SuspendedError, schemaErrors } from '../errors.ts';
 import {
-  asUnstarted,
   createOutcome,
   type ExecutionOutcome,
   type ExecutorHooks,
-  formatStopReason,
   type HistoryPort,
-  mayRunToEnd,
   type RunningAttempt,
   type StopReason,
-  stoppedOutcome,
   withOutput,
 } from '../executor.ts';
 import { SecretMask } from '../secret-mask.ts';
 import { getDecoder } from '../value-rule.ts';
-import { abortAndWatch, isObserved, peekReason, unwatch, watchUse } from './abort.ts';
+import { AttemptSignals } from './attempt-signals.ts';
 import type { BatchSettings } from './batches/batched.ts';
 import type { Batcher } from './batches/batcher.ts';
-import { mustRunAlone } from './batches/isolation.ts';
 import { ItemCall } from './batches/item-call.ts';
+import { joinBatch } from './batches/join.ts';
 import { createContext } from './context.ts';
 import { type CodeOwner, runAs } from './current-attempt.ts';
-import { GracePeriod } from './grace-period.ts';
+import { takeOverRun, tryKeepRun } from './hand-over.ts';
 import { isThenable } from './json-loss.ts';
 import type { KeptRuns } from './kept-runs.ts';
 import { reportProgress } from './progress.ts';
 import { valueToOutcome } from './returned-value.ts';
-import { type AttemptOfRun, type Controllers, HandlerRun } from './run.ts';
+import { type AttemptOfRun, HandlerRun } from './run.ts';
 import { StepOwner } from './step-owner.ts';
 import { describeEnd, type HandlerEnd, type RunEnd, type StepsHost } from './steps/calls.ts';
 import { isChild, withDetails } from './steps/failed-children.ts';
@@ -80,6 +69,7 @@ import {
 import { Pacer } from './steps/replay-pace.ts';
 import { Steps } from './steps/steps.ts';
 import { isSuspension } from './steps/unsettled-calls.ts';
+import { type StoppableAttempt, Stopping } from './stopping.ts';
 
 /** A handler that has been wrapped in its middleware and in the check of its input. */
 interface PreparedHandler {
@@ -101,8 +91,8 @@ export interface AttemptOptions {
   readonly keptRuns?: KeptRuns;
 }
 
-/** PERF: this class is on the hot path, so it creates its timer and AbortController lazily. */
-export class HandlerAttempt implements RunningAttempt, AttemptOfRun {
+/** PERF: this class is on the hot path, so timers and AbortControllers are created lazily. */
+export class HandlerAttempt implements RunningAttempt, AttemptOfRun, StoppableAttempt {
   readonly #done = Promise.withResolvers<ExecutionOutcome>();
   readonly done = this.#done.promise;
   onIdleChanged: CodeOwner['onIdleChanged'];
@@ -116,30 +106,17 @@ export class HandlerAttempt implements RunningAttempt, AttemptOfRun {
   readonly #keptRuns: KeptRuns | undefined;
   readonly decode: Decoder;
   /** When the attempt times out. Infinity if it has no timeout, or while the timeout is paused. */
-  #timeoutAt: number;
-  #wasHandlerCalled = false;
+  timeoutAt: number;
+  wasHandlerCalled = false;
   #hasOutcome = false;
   /** The run is over, as by a return or a suspension. The attempt may have ended before that. */
   #isRunOver = false;
   #resolveLeftover: (() => void) | null = null;
 
-  #stopReason: StopReason | null = null;
-  /** The handler's code has seen that its signal is aborted (abort.ts). */
-  #noticedStop = false;
+  readonly #stopping: Stopping;
+  readonly signals: AttemptSignals;
   #isWorkerClosing = false;
-  #grace: GracePeriod | null = null;
-  /** The attempt has been preempted, and has not been stopped for any other reason. */
-  #isOnlyPreempted = false;
-  /** The attempt is waiting for a batch whose call has not been asked to stop. */
-  #awaitsBatch = false;
-  /** The stop timeout that will begin when the attempt no longer waits for its batch. */
-  #deferredGraceMs: number | null = null;
-
-  #contextController: AbortController | null = null;
-  /** The controller for steps inside `nonCancellable`. A cancel does not abort its signal. */
-  #nonCancellableController: AbortController | null = null;
-  /** Tells the attempt's batch about a stop. It is null unless the handler is batched. */
-  #batchController: AbortController | null = null;
+  /** Null unless the handler is batched. */
   #itemCall: ItemCall | null = null;
 
   readonly #handler: PreparedHandler;
@@ -166,9 +143,11 @@ export class HandlerAttempt implements RunningAttempt, AttemptOfRun {
     this.#maxBlockMs = options.maxBlockMs;
     this.decode = (options.getDecoder ?? getDecoder)(assignment);
     const now = options.clock.nowMs();
-    this.#timeoutAt = now + (assignment.timeout || Number.POSITIVE_INFINITY);
+    this.timeoutAt = now + (assignment.timeout || Number.POSITIVE_INFINITY);
     this.#handler = handler;
     this.#keptRuns = options.keptRuns;
+    this.#stopping = new Stopping(this, options.clock, options.logger);
+    this.signals = new AttemptSignals(this, this.#stopping);
 
     const kept = options.keptRuns?.take(assignment, resources, now);
     this.#run = kept?.run ?? new HandlerRun(this, now);
@@ -179,31 +158,15 @@ export class HandlerAttempt implements RunningAttempt, AttemptOfRun {
 
   /** Takes over the kept run, and tells the run which of its waits have ended. */
   #continue(ends: readonly HistoryEntry[]): void {
-    [this.#contextController, this.#nonCancellableController] = this.#run.attempt.handOverSignals();
-    this.steps = this.#run.moveTo(this);
+    this.steps = takeOverRun(this.#run, this);
     this.#countAsCalled();
 
     this.steps.continueWith(this.#createStepsHost(), ends);
-    if (this.#contextController !== null)
-      this.steps.cancelWatch.watch(this.#contextController.signal, { isNew: true });
-  }
-
-  handOverSignals(): Controllers {
-    const controllers = [this.#contextController, this.#nonCancellableController] as const;
-    for (const signal of this.#listSignals()) unwatch(signal);
-    this.#contextController = null;
-    this.#nonCancellableController = null;
-    return controllers;
-  }
-
-  #listSignals(): AbortSignal[] {
-    return [this.#contextController, this.#nonCancellableController].flatMap(
-      (controller) => controller?.signal ?? [],
-    );
+    this.signals.watchForCancel({ isNew: true });
   }
 
   #countAsCalled(): void {
-    this.#wasHandlerCalled = true;
+    this.wasHandlerCalled = true;
     countHandler(this.#blockLimitMs, 1);
   }
 
@@ -216,9 +179,9 @@ export class HandlerAttempt implements RunningAttempt, AttemptOfRun {
 
         // After `continueAsNew`, the input of that call replaces the task's own.
         const { continuedWith } = this.getSteps(history, pacer);
-        if (this.#stopReason === null)
+        if (this.#stopping.reason === null)
           this.#call(continuedWith === null ? input : this.decode(continuedWith));
-        else this.#onRunEnd({ type: 'stopped', reason: this.#stopReason });
+        else this.#onRunEnd({ type: 'stopped', reason: this.#stopping.reason });
       })
       .catch((error) => this.#onRunEnd({ type: 'aborted', error }));
   }
@@ -270,49 +233,15 @@ export class HandlerAttempt implements RunningAttempt, AttemptOfRun {
     return withInput(name, schema, raw, capture, schemaErrors);
   }
 
-  /** Adds this attempt to a batch, and returns the attempt's own result. */
   joinBatch(settings: BatchSettings, input: unknown, context: HandlerContext): Promise<unknown> {
-    this.#batchController ??= new AbortController();
-    const stopped = this.#batchController.signal;
-
-    const reason = this.#hasOutcome ? 'superseded' : this.#stopReason;
-    if (reason !== null) this.#batchController.abort(this.#stoppedError(reason));
-
-    const onStopNoticed = (): void => {
-      this.#noticedStop = true;
-    };
     this.#itemCall ??= new ItemCall(this.assignment, this.hooks, this.#clock);
-    this.#awaitsBatch = true;
-    return new Promise((resolve, reject) => {
-      const item = {
-        input,
-        context,
-        owner: this,
-        runsAlone: mustRunAlone(this.assignment),
-        stopped,
-        onCallStarted: (size: number) => {
-          this.#itemCall?.onStarted(size, this.#timeoutAt);
-          this.#restartTimeout();
-        },
-        onCallFailed: () => this.#itemCall?.onFailed(),
-        onStopNoticed,
-        onCallStopped: () => this.#endBatchWait(),
-        resolve,
-        reject: (error: unknown) => {
-          this.#endBatchWait();
-          reject(error);
-        },
-      };
-      this.#batcher.add(settings, item);
-    }).finally(() => {
-      this.#endBatchWait();
-      this.onIdleChanged?.(false);
+    return joinBatch(this.#batcher, settings, {
+      attempt: this,
+      stopping: this.#stopping,
+      itemCall: this.#itemCall,
+      input,
+      context,
     });
-  }
-
-  #endBatchWait(): void {
-    this.#awaitsBatch = false;
-    if (this.#deferredGraceMs !== null && !this.#hasOutcome) this.#endWithin(this.#deferredGraceMs);
   }
 
   get hasOutcome(): boolean {
@@ -334,7 +263,7 @@ export class HandlerAttempt implements RunningAttempt, AttemptOfRun {
   step(...values: Parameters<Steps['step']>): Promise<unknown> {
     // A wait behind a limiter is not the task's fault (steps/limiter-waits.ts). Suspend the task so
     // that it can continue, unless it has only one attempt and so must not start again.
-    const timedOutBehindLimiter = this.#stopReason === 'timeout' && followsBackoff();
+    const timedOutBehindLimiter = this.#stopping.reason === 'timeout' && followsBackoff();
     if (timedOutBehindLimiter && this.assignment.maxAttempts > 1)
       this.#openHistory()
         .suspendAfterStop()
@@ -353,10 +282,9 @@ export class HandlerAttempt implements RunningAttempt, AttemptOfRun {
     this.steps = new Steps(this.#createStepsHost(), history, pacer ?? new Pacer(this.#clock));
 
     // The steps are created on first use, so tell them what has happened before.
-    if (this.#contextController !== null)
-      this.steps.cancelWatch.watch(this.#contextController.signal, { isNew: false });
+    this.signals.watchForCancel({ isNew: false });
     if (this.#parsedInput !== null) this.steps.storeInput(this.#parsedInput);
-    const reason = this.#hasOutcome ? 'superseded' : this.#stopReason;
+    const reason = this.#stopping.reasonForNewWork;
     if (reason !== null) this.steps.stop(reason);
     return this.steps;
   }
@@ -378,51 +306,27 @@ export class HandlerAttempt implements RunningAttempt, AttemptOfRun {
       decode: this.decode,
       runBody: (body) => runAs(owner, body),
       getSignal: (isCancellable) => this.getSignal(isCancellable),
-      hasNoticedStop: () => this.#noticedStop,
+      hasNoticedStop: () => this.#stopping.isNoticed,
       onCancel: (error) => {
-        const controller = this.#getController(true);
+        const controller = this.signals.getController(true);
         runAs(this, () => this.getSteps().cancelWatch.abort(controller, error));
       },
       hasMiddleware: () => this.#run.hasMiddleware,
       isWorkerClosing: () => this.#isWorkerClosing,
       onIdleChanged: (isIdle) => this.onIdleChanged?.(isIdle),
-      getTimeoutAt: () => this.#timeoutAt,
+      getTimeoutAt: () => this.timeoutAt,
       pauseTimeout: (length) => {
-        this.#timeoutAt = Number.POSITIVE_INFINITY;
+        this.timeoutAt = Number.POSITIVE_INFINITY;
         if (timeout > 0) port.pauseTimeout(length).catch(() => {});
       },
-      restartTimeout: () => this.#restartTimeout(),
+      restartTimeout: () => this.restartTimeout(),
       resume: (write) => this.hooks.resume?.(this.taskId, this.epoch, write),
       onEnd: (end) => this.#onRunEnd(end),
     };
   }
 
-  /**
-   * Whether the handler's return value counts. A handler that has noticed its abort signal may have
-   * returned before it finished its work.
-   */
-  get #isReturnValueTrusted(): boolean {
-    return this.#stopReason === null || (mayRunToEnd(this.#stopReason) && !this.#noticedStop);
-  }
-
   getSignal(isCancellable = true): AbortSignal {
-    return this.#getController(isCancellable).signal;
-  }
-
-  #getController(isCancellable: boolean): AbortController {
-    const existing = isCancellable ? this.#contextController : this.#nonCancellableController;
-    if (existing !== null) return existing;
-
-    const controller = new AbortController();
-    if (isCancellable) {
-      this.#contextController = controller;
-      this.steps?.cancelWatch.watch(controller.signal, { isNew: true });
-    } else {
-      this.#nonCancellableController = controller;
-    }
-
-    if (this.#stopReason !== null) this.#abort(this.#stoppedError(this.#stopReason));
-    return controller;
+    return this.signals.getController(isCancellable).signal;
   }
 
   /** Logs and progress are dropped after the attempt's end, and while a replay repeats them. */
@@ -434,7 +338,7 @@ export class HandlerAttempt implements RunningAttempt, AttemptOfRun {
   progress(value: unknown = null, message: string | null = null): void {
     if (!this.admitOutput()) return;
     // The handler must not replace a message that tells the leader about the item's batch.
-    if (this.#deferredGraceMs !== null || this.#itemCall?.hasAnnouncedDelay) return;
+    if (this.#stopping.wasDeferred || this.#itemCall?.hasAnnouncedDelay) return;
     reportProgress(this.hooks, value, message, this.resources.secrets);
   }
 
@@ -445,51 +349,12 @@ export class HandlerAttempt implements RunningAttempt, AttemptOfRun {
   stop(reason: StopReason, graceMs: number, isWorkerClosing = false): void {
     this.#isWorkerClosing ||= isWorkerClosing;
     this.steps?.stop(reason);
-    if (this.#hasOutcome) return;
-
-    if (this.#stopReason === null) {
-      this.#stopReason = reason;
-      this.#itemCall?.withdrawDelay();
-      this.#abort(this.#stoppedError(reason));
-    } else if (reason === 'preempted') {
-      // A preemption must not soften an earlier stop.
-      return;
-    }
-    this.#isOnlyPreempted = reason === 'preempted';
-
-    // Only a preempted attempt can be unfinished after its stop timeout.
-    if (this.#grace?.hasEnded) this.#end(this.#stoppedOutcome());
-    else if (this.#awaitsBatch && canWaitForBatch(reason)) this.#deferGrace(graceMs);
-    else this.#endWithin(graceMs);
+    if (!this.#hasOutcome) this.#stopping.request(reason, graceMs);
   }
 
-  /** The leader watches the stop timeout too, so the progress tells the leader why the item waits. */
-  #deferGrace(graceMs: number): void {
-    this.#deferredGraceMs ??= graceMs;
-    this.hooks.progress(null, STOPPED_IN_BATCH);
-  }
-
-  #endWithin(graceMs: number): void {
-    this.#grace ??= new GracePeriod(this.#clock);
-    this.#grace.endWithin(graceMs, () => this.#onGraceEnded(graceMs));
-  }
-
-  #onGraceEnded(graceMs: number): void {
-    // From now on, the batch no longer explains why the attempt is still running.
-    if (this.#deferredGraceMs !== null) this.hooks.progress(null, null);
-
-    if (!this.#awaitsBatch)
-      this.#logger.log(
-        'warn',
-        'a handler ignores its signal: it is still running after its stop timeout',
-        { taskId: this.taskId, epoch: this.epoch, reason: this.#stopReason, graceMs },
-      );
-
-    // A preempted handler occupies its slot until it returns, whatever the worker does. Dropping
-    // its result would free nothing, so only report the attempt as stuck.
-    if (this.#isOnlyPreempted && !this.#noticedStop)
-      this.hooks.onStuck?.(withOutput(this.#stoppedOutcome(), this.hooks.output));
-    else this.#end(this.#stoppedOutcome());
+  onStopped(error: StoppedError): void {
+    this.#itemCall?.withdrawDelay();
+    this.signals.abort(error);
   }
 
   /** The longest time for which this handler could ever block the main loop. */
@@ -503,8 +368,8 @@ export class HandlerAttempt implements RunningAttempt, AttemptOfRun {
     const { timeout, stopTimeout } = this.assignment;
     if (timeout === 0) return (this.#maxBlockMs ?? Number.POSITIVE_INFINITY) - blockedMs;
     // Code outside the steps can block the event loop even while the timeout is paused.
-    const isPaused = this.#timeoutAt === Number.POSITIVE_INFINITY;
-    const untilTimeoutMs = isPaused ? timeout - blockedMs : this.#timeoutAt - this.#clock.nowMs();
+    const isPaused = this.timeoutAt === Number.POSITIVE_INFINITY;
+    const untilTimeoutMs = isPaused ? timeout - blockedMs : this.timeoutAt - this.#clock.nowMs();
     return stopTimeout + untilTimeoutMs;
   }
 
@@ -527,7 +392,7 @@ export class HandlerAttempt implements RunningAttempt, AttemptOfRun {
       const hasFailed = this.steps.onUncaughtError(error);
       if (!hasFailed) return;
     }
-    this.#abort(new StoppedError('superseded', 'the attempt has failed'));
+    this.signals.abort(new StoppedError('superseded', 'the attempt has failed'));
   }
 
   logLateError(error: unknown, epoch: number): void {
@@ -537,18 +402,6 @@ export class HandlerAttempt implements RunningAttempt, AttemptOfRun {
       'a handler threw after its attempt had ended: the result of the attempt does not change',
       { taskId: this.taskId, epoch, error: formatErrorChain(masked) },
     );
-  }
-
-  /** Abort listeners are handler code, so their errors are attributed to this attempt. */
-  #abort(reason: StoppedError): void {
-    const onNoticed = (): void => {
-      this.#noticedStop = true;
-    };
-    for (const controller of [this.#contextController, this.#nonCancellableController]) {
-      if (controller !== null && peekReason(controller.signal) === undefined)
-        runAs(this, () => abortAndWatch(controller, reason, onNoticed));
-    }
-    this.#batchController?.abort(reason);
   }
 
   leftover(): Promise<void> | null {
@@ -567,48 +420,32 @@ export class HandlerAttempt implements RunningAttempt, AttemptOfRun {
   }
 
   #onRunEnd(end: RunEnd): void {
-    if (this.#wasHandlerCalled && !this.#isRunOver) countHandler(this.#blockLimitMs, -1);
+    if (this.wasHandlerCalled && !this.#isRunOver) countHandler(this.#blockLimitMs, -1);
     this.#isRunOver = true;
     this.#resolveLeftover?.();
-    if (end.type === 'stopped') this.#stopReason ??= end.reason;
+    if (end.type === 'stopped') this.#stopping.reason ??= end.reason;
     if (!this.#hasOutcome) {
       this.#checkTimeout();
-      this.#end(this.#toOutcome(end));
+      this.end(this.#toOutcome(end));
     }
     if (end.type === 'returned' || end.type === 'threw') return;
 
     // The handler's promise may never settle now, so notify its middleware and abort its signal.
     const message = describeEnd(end);
-    if (end.type === 'suspended' && this.#tryKeepRun(message)) return;
+    if (end.type === 'suspended' && tryKeepRun(this.#run, this.#keptRuns, message)) return;
 
     if (end.type === 'aborted') this.#run.endMiddleware(end.error);
-    else if (end.type === 'stopped') this.#run.endMiddleware(this.#stoppedError(end.reason));
+    else if (end.type === 'stopped') this.#run.endMiddleware(this.#stopping.toError(end.reason));
     else if (this.#run.hasMiddleware) this.#run.endMiddleware(new SuspendedError(message));
-    this.#abort(new StoppedError('superseded', message));
-  }
-
-  /** The signals of a kept run are aborted only if somebody uses them in the wait (kept-runs.ts). */
-  #tryKeepRun(message: string): boolean {
-    const signals = this.#listSignals();
-    if (signals.some(isObserved) || !this.#keptRuns?.keep(this.#run)) return false;
-
-    const abort = (): void => {
-      for (const signal of signals) unwatch(signal);
-      this.#run.tie();
-      this.#abort(new StoppedError('superseded', message));
-    };
-    for (const signal of signals) watchUse(signal, abort);
-
-    if (this.#run.hasMiddleware) this.#run.suspendMiddleware(new SuspendedError(message));
-    return true;
+    this.signals.abort(new StoppedError('superseded', message));
   }
 
   #toOutcome(end: RunEnd): ExecutionOutcome {
     if (end.type === 'returned')
-      return this.#isReturnValueTrusted
+      return this.#stopping.isReturnValueTrusted
         ? valueToOutcome(end.value, this.assignment, this.resources.secrets)
-        : this.#stoppedOutcome();
-    if (end.type === 'stopped' || this.#stopReason !== null) return this.#stoppedOutcome();
+        : this.#stopping.toOutcome();
+    if (end.type === 'stopped' || this.#stopping.reason !== null) return this.#stopping.toOutcome();
     if (end.type === 'suspended') return { ...createOutcome('released', {}), suspend: end.request };
 
     const outcome = errorToOutcome(end.error, end.type === 'threw' && end.isFinal);
@@ -616,9 +453,9 @@ export class HandlerAttempt implements RunningAttempt, AttemptOfRun {
     return withDetails(outcome, end.error, this.#createMask());
   }
 
-  #restartTimeout(): void {
+  restartTimeout(): void {
     if (this.timeoutMs === 0) return;
-    this.#timeoutAt = this.#clock.nowMs() + this.timeoutMs;
+    this.timeoutAt = this.#clock.nowMs() + this.timeoutMs;
     this.#openHistory()
       .restartTimeout()
       .catch(() => {});
@@ -628,33 +465,14 @@ export class HandlerAttempt implements RunningAttempt, AttemptOfRun {
   #checkTimeout(): void {
     const { timeout } = this.assignment;
     // PERF: most tasks have no timeout.
-    if (timeout > 0 && this.#clock.nowMs() >= this.#timeoutAt) this.#stopReason ??= 'timeout';
+    if (timeout > 0 && this.#clock.nowMs() >= this.timeoutAt) this.#stopping.reason ??= 'timeout';
   }
 
-  #end(outcome: ExecutionOutcome): void {
-    // A preempted item succeeds or runs again, so its progress must no longer say that it stopped.
-    if (this.#isOnlyPreempted && this.#deferredGraceMs !== null) this.hooks.progress(null, null);
-
+  end(outcome: ExecutionOutcome): void {
+    this.#stopping.onAttemptEnd();
     this.#hasOutcome = true;
-    this.#grace?.cancel();
     this.#itemCall?.withdrawDelay();
-    const reported = this.#itemCall?.toReported(outcome, this.#stopReason) ?? outcome;
+    const reported = this.#itemCall?.toReported(outcome, this.#stopping.reason) ?? outcome;
     this.#done.resolve(withOutput(reported, this.hooks.output));
   }
-
-  #stoppedOutcome(): ExecutionOutcome {
-    const outcome = stoppedOutcome(this.#stopReason as StopReason, this.assignment.timeout);
-    return this.#wasHandlerCalled ? outcome : asUnstarted(outcome);
-  }
-
-  #stoppedError(reason: StopReason): StoppedError {
-    return new StoppedError(reason, formatStopReason(reason, this.assignment.timeout));
-  }
 }
-
-/**
- * The call of a batch has to go on for the other items, so a stopped item is not stuck. After any
- * other kind of stop, the worker or the cluster cannot wait for that call.
- */
-const canWaitForBatch = (reason: StopReason): boolean =>
-  reason === 'cancelled' || reason === 'timeout' || reason === 'deadline' || reason === 'preempted';

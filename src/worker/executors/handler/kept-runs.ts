@@ -16,7 +16,7 @@
  *    never reused, so no other worker, no other task with that id and no restore came in between.
  * 4. The history has only gained the ends of waits. A cancel or a retry adds other entries.
  * 5. Everything else that the handler was given is unchanged, such as its priority and its secrets.
- * 6. Nobody has listened to its signal at the suspension, or has used the signal since (attempt.ts).
+ * 6. Nobody has listened to its signal at the suspension, or has used the signal since (hand-over.ts).
  *    A suspension must close what a step has opened with that signal, and only a replay would open
  *    it again in `socket ??= connect({ signal })`. The listener that `fetch` leaves looks the same.
  * 7. The handler was called at most a minute ago. A replay empties its variables, on which

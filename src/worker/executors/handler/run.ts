@@ -14,14 +14,12 @@ import type { Assignment } from '../../../protocol/schemas/workers.ts';
 import type { Decoder } from '../../../shared/payload.ts';
 import type { AttemptResources } from '../../resources/attempt-resources.ts';
 import type { ExecutorHooks } from '../executor.ts';
+import type { AttemptSignals } from './attempt-signals.ts';
 import type { BatchSettings } from './batches/batched.ts';
 import type { CodeOwner } from './current-attempt.ts';
 import type { RunFollower } from './middleware.ts';
 import { forever, type HandlerEnd } from './steps/calls.ts';
 import type { Steps } from './steps/steps.ts';
-
-/** Of the handler's signal, and of the signal inside `nonCancellable`. Null until the first use. */
-export type Controllers = readonly [AbortController | null, AbortController | null];
 
 /** What a run and its context need of the current attempt (attempt.ts). */
 export interface AttemptOfRun extends CodeOwner {
@@ -30,12 +28,11 @@ export interface AttemptOfRun extends CodeOwner {
   readonly resources: AttemptResources;
   readonly decode: Decoder;
   readonly hasOutcome: boolean;
+  readonly signals: AttemptSignals;
   /** Null until the first use, and again once the run has moved on. */
   steps: Steps | null;
   getSteps(): Steps;
   getSignal(): AbortSignal;
-  /** Gives the signals to the attempt that continues the run, because a step may have stored one. */
-  handOverSignals(): Controllers;
   /** Logs an uncaught error from the code of an attempt that has ended. */
   logLateError(error: unknown, epoch: number): void;
   step: Steps['step'];

@@ -176,7 +176,7 @@ const ONE_IMPORTER: Record<string, string> = {
   fastify: 'src/manager/',
   'prom-client': 'src/metrics/page.ts',
   pino: 'src/shared/logger.ts',
-  dockerode: 'src/worker/executors/docker/client.ts',
+  dockerode: 'src/worker/executors/docker/engine/connection.ts',
   croner: 'src/manager/schedules/cron.ts',
   'temporal-polyfill': 'src/manager/schedules/cron.ts',
   '@aws-sdk/client-s3': 'src/backups/s3.ts',

@@ -5,8 +5,9 @@ import { RUN_OPTIONS } from '../../../src/model/task.ts';
 import { systemClock, waitAtMost } from '../../../src/shared/clock.ts';
 import { silentLogger } from '../../../src/shared/logger.ts';
 import { tryReadFile } from '../../../src/shared/try-read.ts';
-import { DockerClient, type LogRange } from '../../../src/worker/executors/docker/client.ts';
+import { DockerClient } from '../../../src/worker/executors/docker/client.ts';
 import { ContainerMeter } from '../../../src/worker/executors/docker/container-meter.ts';
+import type { LogRange } from '../../../src/worker/executors/docker/engine/containers.ts';
 import { ContainerOutput, LOG_CONFIG } from '../../../src/worker/executors/docker/logs/output.ts';
 import type { AttemptOutput } from '../../../src/worker/executors/output.ts';
 import { SecretMask } from '../../../src/worker/executors/secret-mask.ts';
@@ -31,9 +32,13 @@ const ASSIGNMENT = {
 class WatchedClient extends DockerClient {
   hasReadWholeLog = false;
 
-  override logs(id: string, range: LogRange, signal: AbortSignal) {
-    this.hasReadWholeLog ||= range.tail === undefined && range.since === undefined;
-    return super.logs(id, range, signal);
+  constructor(socket: string) {
+    super(socket);
+    const logs = this.containers.logs.bind(this.containers);
+    this.containers.logs = (id: string, range: LogRange, signal: AbortSignal) => {
+      this.hasReadWholeLog ||= range.tail === undefined && range.since === undefined;
+      return logs(id, range, signal);
+    };
   }
 }
 
@@ -52,14 +57,14 @@ class ScriptedContainer {
   }
 
   async start(logConfig: object = LOG_CONFIG): Promise<this> {
-    this.id = await this.docker.create('', {
+    this.id = await this.docker.containers.create('', {
       Image: IMAGE,
       WorkingDir: '/in',
       Cmd: ['sh', '-c', 'while :; do if [ -e next ]; then . ./next; rm next; fi; sleep 0.1; done'],
       HostConfig: { NetworkMode: 'none', Binds: [`${this.#folder}:/in`], LogConfig: logConfig },
     });
     this.#copied = (await this.#startWorker().attach(this.id)).copied;
-    await this.docker.start(this.id);
+    await this.docker.containers.start(this.id);
     return this;
   }
 
@@ -116,7 +121,7 @@ class ScriptedContainer {
 
   async exit(script: string): Promise<void> {
     this.#send(`${script}\nexit`);
-    await this.#waitForEngine("the container's exit", this.docker.wait(this.id));
+    await this.#waitForEngine("the container's exit", this.docker.exits.wait(this.id));
   }
 
   /**
@@ -125,7 +130,7 @@ class ScriptedContainer {
    */
   async #waitForEngine(what: string, work: Promise<void>): Promise<void> {
     if (await waitAtMost(systemClock, WAIT_MS, work)) return;
-    const { State } = await this.docker.inspect(this.id);
+    const { State } = await this.docker.containers.inspect(this.id);
     const source = this.docker.hasReadWholeLog ? 'the whole log' : 'an attachment';
     throw new Error(
       `waited too long for ${what}. The container is ${State.Status}, and the worker reads ${source}`,
@@ -297,7 +302,7 @@ t.test('containers of a real Docker', { skip, timeout: 0 }, async (t) => {
     await container.run('big=$(seq 500000); seq 500000 > /tmp/cached');
     engine.docker('pause', id);
 
-    const hidden = await new ContainerMeter(docker, id).measure();
+    const hidden = await new ContainerMeter(docker.containers, id).measure();
     t.ok((hidden?.cpuMs ?? 0) > 0, 'the engine answers for a process in another namespace');
 
     // The test's engine has its own pids. With the real pid, the meter can read the control group.
@@ -306,14 +311,15 @@ t.test('containers of a real Docker', { skip, timeout: 0 }, async (t) => {
     );
     const visible = new ContainerMeter(
       {
-        inspect: () => docker.inspect(id).then((all) => ({ ...all, State: { ...all.State, Pid } })),
+        inspect: () =>
+          docker.containers.inspect(id).then((all) => ({ ...all, State: { ...all.State, Pid } })),
         measure: () => Promise.reject(new Error('the engine was asked')),
       },
       id,
     );
     // The kernel updates its memory counters in batches, so two readings can differ for a moment.
     await waitFor('equal figures', async () => {
-      const [ours, theirs] = [await visible.measure(), await docker.measure(id)];
+      const [ours, theirs] = [await visible.measure(), await docker.containers.measure(id)];
       return ours !== null && JSON.stringify(ours) === JSON.stringify(theirs);
     });
     t.pass('all figures are equal');

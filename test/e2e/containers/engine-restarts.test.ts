@@ -6,7 +6,7 @@ import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { mock } from 'node:test';
 import { RUN_OPTIONS } from '../../../src/model/task.ts';
-import { DockerClient } from '../../../src/worker/executors/docker/client.ts';
+import { ExitCalls } from '../../../src/worker/executors/docker/engine/exits.ts';
 import { AttemptOutput } from '../../../src/worker/executors/output.ts';
 import { createExecutor } from '../../support/containers/executor.ts';
 import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.ts';
@@ -63,10 +63,10 @@ t.test('Docker restarts behind an open socket', { skip, timeout: 0 }, async (t) 
 
   await t.test('a crash between two calls of the worker is noticed', { timeout: 0 }, async (t) => {
     // The daemon is killed just before the worker begins to wait for the container.
-    const { wait } = DockerClient.prototype;
-    const delayed = mock.method(DockerClient.prototype, 'wait');
+    const { wait } = ExitCalls.prototype;
+    const delayed = mock.method(ExitCalls.prototype, 'wait');
     t.teardown(() => delayed.mock.restore());
-    delayed.mock.mockImplementationOnce(async function (this: DockerClient, id: string) {
+    delayed.mock.mockImplementationOnce(async function (this: ExitCalls, id: string) {
       await waitFor('the job', () => existsSync(join(source, 'crash')));
       await engine.end('SIGKILL');
       return wait.call(this, id);
@@ -78,7 +78,7 @@ t.test('Docker restarts behind an open socket', { skip, timeout: 0 }, async (t) 
   });
 
   await t.test('the next job succeeds with its exact output', { timeout: 0 }, async (t) => {
-    const watch = mock.method(DockerClient.prototype, 'waitForRemoval');
+    const watch = mock.method(ExitCalls.prototype, 'waitForRemoval');
     t.teardown(() => watch.mock.restore());
 
     const job = await startJob('next', EXITS_CLEANLY);

@@ -7,6 +7,8 @@ import { join } from 'node:path';
 import { RUN_OPTIONS } from '../../../src/model/task.ts';
 import { systemClock } from '../../../src/shared/clock.ts';
 import { DockerClient } from '../../../src/worker/executors/docker/client.ts';
+import { ContainerCalls } from '../../../src/worker/executors/docker/engine/containers.ts';
+import { ExitCalls } from '../../../src/worker/executors/docker/engine/exits.ts';
 import { ExitWatch } from '../../../src/worker/executors/docker/exits/process-exit.ts';
 import { EXIT_CHECK_MS } from '../../../src/worker/executors/docker/exits/unreported-exit.ts';
 import { listFirstProcesses } from '../../../src/worker/executors/docker/networks/namespaces.ts';
@@ -126,8 +128,8 @@ t.test('stops from outside', { skip: PrivateEngine.missing() ?? false, timeout: 
 
   await t.test('a stop is noticed although its event is missing', { timeout: 0 }, async (t) => {
     // Podman leaves the event out only if it loses a race, so this test always removes the event.
-    const { events } = DockerClient.prototype;
-    t.capture(DockerClient.prototype, 'events', async function (this: DockerClient, id, wallMs) {
+    const { events } = ExitCalls.prototype;
+    t.capture(ExitCalls.prototype, 'events', async function (this: ExitCalls, id, wallMs) {
       return (await events.call(this, id, wallMs)).filter((action) => action !== 'stop');
     });
 
@@ -154,7 +156,7 @@ t.test('stops from outside', { skip: PrivateEngine.missing() ?? false, timeout: 
     t.teardown(() => docker.close());
 
     let hasExited = false;
-    const waiting = docker.wait(id).finally(() => {
+    const waiting = docker.exits.wait(id).finally(() => {
       hasExited = true;
     });
     await waitFor('many checks', () => exitChecks.count > 20);
@@ -167,8 +169,8 @@ t.test('stops from outside', { skip: PrivateEngine.missing() ?? false, timeout: 
 
   await t.test('an attempt fails if the engine never learns of the exit', ON_DOCKER, async (t) => {
     // Unlike a usual engine, the private engine counts its process ids in a namespace of its own.
-    const { inspect } = DockerClient.prototype;
-    t.capture(DockerClient.prototype, 'inspect', async function (this: DockerClient, id) {
+    const { inspect } = ContainerCalls.prototype;
+    t.capture(ContainerCalls.prototype, 'inspect', async function (this: ContainerCalls, id) {
       const details = await inspect.call(this, id);
       return { ...details, State: { ...details.State, Pid: await findPid(id) } };
     });

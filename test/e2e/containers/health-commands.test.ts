@@ -42,7 +42,7 @@ t.test('health commands', { skip: PrivateEngine.missing() ?? false, timeout: 0 }
   const beginCheck = (
     t: Test,
     script: string,
-    runCommand: CommandRunner = (...rest) => docker.exec(id, ...rest),
+    runCommand: CommandRunner = (...rest) => docker.commands.runCheck(id, ...rest),
   ) => {
     const clock = new ManualClock();
     const ending = new AbortController();
@@ -124,7 +124,7 @@ t.test('health commands', { skip: PrivateEngine.missing() ?? false, timeout: 0 }
      * engine's answer when the check asks whether the command still runs.
      */
     const reportLate: CommandRunner = async (argv, signal, onStarted) => {
-      const result = await docker.exec(id, argv, signal, (isRunning) =>
+      const result = await docker.commands.runCheck(id, argv, signal, (isRunning) =>
         onStarted(() => {
           runningAtTimeout = isRunning();
           return runningAtTimeout;

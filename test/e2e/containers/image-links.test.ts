@@ -6,7 +6,8 @@ import { execSync } from 'node:child_process';
 import { mkdirSync, readFileSync, statSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
-import { DockerClient, ORIGINAL_IMAGE_LABEL } from '../../../src/worker/executors/docker/client.ts';
+import { DockerClient } from '../../../src/worker/executors/docker/client.ts';
+import { ORIGINAL_IMAGE_LABEL } from '../../../src/worker/executors/docker/engine/containers.ts';
 import { PrivateEngine } from '../../support/containers/private-engine.ts';
 import { TestCluster, temporary } from '../../support/e2e/cluster.ts';
 import t from '../../support/exact-tap.ts';
@@ -104,14 +105,14 @@ t.test('links of an image', { skip: PrivateEngine.missing() ?? false, timeout: 0
     const id = await deploy('db', { image: 'database', disposable: ['/var/run/db'], files });
 
     t.equal(engine.docker('exec', id, 'cat', '/run/db.ini'), 'ini');
-    t.equal((await docker.inspect(id)).Image, databaseId);
-    t.same(await docker.listUsedImages({ all: false }), [databaseId]);
+    t.equal((await docker.containers.inspect(id)).Image, databaseId);
+    t.same(await docker.images.listUsed({ all: false }), [databaseId]);
     await client.services.delete('db');
   });
 
   await t.test('an image cannot claim to be a copy of another image', async (t) => {
     const id = await deploy('web', { image: 'plain' });
-    t.equal((await docker.inspect(id)).Image, plainId);
+    t.equal((await docker.containers.inspect(id)).Image, plainId);
     await client.services.delete('web');
   });
 
@@ -138,7 +139,7 @@ t.test('links of an image', { skip: PrivateEngine.missing() ?? false, timeout: 0
 
     // Nothing is copied into this instance, but a worker that adopts it must read its file.
     const id = await deploy('app', { ...app, env: { RELEASE: '2' } });
-    t.equal(await docker.readArchive(id, '/app/conf/app.ini', async () => 'read'), 'read');
+    t.equal(await docker.archives.read(id, '/app/conf/app.ini', async () => 'read'), 'read');
     await client.services.delete('app');
   });
 

@@ -7,10 +7,8 @@ import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { mock } from 'node:test';
 import { RUN_OPTIONS } from '../../../src/model/task.ts';
-import {
-  DockerClient,
-  DockerUnavailableError,
-} from '../../../src/worker/executors/docker/client.ts';
+import { ContainerCalls } from '../../../src/worker/executors/docker/engine/containers.ts';
+import { DockerUnavailableError } from '../../../src/worker/executors/docker/engine/errors.ts';
 import type { RunningAttempt } from '../../../src/worker/executors/executor.ts';
 import { AttemptOutput } from '../../../src/worker/executors/output.ts';
 import { createExecutor } from '../../support/containers/executor.ts';
@@ -56,7 +54,7 @@ t.test('stopped containers', { skip: PrivateEngine.missing() ?? false, timeout: 
     async (t) => {
       const { executor } = await open('forgotten', 'c1');
       // This is all that the worker sees if Docker dies after the program has begun.
-      const start = mock.method(DockerClient.prototype, 'start');
+      const start = mock.method(ContainerCalls.prototype, 'start');
       start.mock.mockImplementationOnce(() =>
         Promise.reject(new DockerUnavailableError('hang up')),
       );

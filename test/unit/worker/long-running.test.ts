@@ -51,10 +51,12 @@ t.test('the retention of an image runs from its last use, across restarts', asyn
   const image = { Id: 'id', RepoTags: ['shop:1'] };
   const present: object[] = [];
   const docker = {
-    listImages: async () => [...present],
-    inspectImage: async () => image,
-    listUsedImages: async () => [],
-    removeImage: async () => present.pop(),
+    images: {
+      list: async () => [...present],
+      inspect: async () => image,
+      listUsed: async () => [],
+      remove: async () => present.pop(),
+    },
   } as unknown as DockerClient;
 
   const counts: number[] = [];

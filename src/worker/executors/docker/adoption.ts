@@ -85,7 +85,7 @@ export async function recoverAttempt(
   { assignment, resources }: LabelledAttempt,
   policy: ContainerPolicy,
 ): Promise<Pick<AdoptedAttempt, 'assignment' | 'resources'>> {
-  const container = await docker.inspect(id);
+  const container = await docker.containers.inspect(id);
   const { Config, Image } = container;
   const { instance, run, config } = assignment;
 
@@ -96,7 +96,7 @@ export async function recoverAttempt(
 
   // A restart in place must run the same image, wherever its tag points by then.
   const imageDigest =
-    instance?.imageDigest ?? (await images.pin({ run }, await docker.inspectImage(Image)));
+    instance?.imageDigest ?? (await images.pin({ run }, await docker.images.inspect(Image)));
   const env = Object.fromEntries(Config.Env.map(splitAtFirstEquals));
   const { secrets, files } = await whileCopying(findDetourLink(container), () =>
     readSecretsAndFiles(docker, id, assignment, env),

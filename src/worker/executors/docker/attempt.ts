@@ -37,11 +37,11 @@ import {
 } from '../executor.ts';
 import { exclusiveUnsupported } from '../watchdog.ts';
 import type { ContainerState } from './api-types.ts';
-import { DockerApiError, DockerUnavailableError } from './client.ts';
 import { startContainerCommand } from './command.ts';
 import { ContainerMeter } from './container-meter.ts';
 import { ContainerSetup } from './container-setup.ts';
 import type { AttemptContext } from './context.ts';
+import { DockerApiError, DockerUnavailableError } from './engine/errors.ts';
 import { toErrorOutcome } from './exits/error-outcome.ts';
 import { SIGKILL_EXIT_CODE, toExitOutcome } from './exits/exit-outcome.ts';
 import { countMachineOomKills } from './exits/oom-kills.ts';
@@ -214,7 +214,7 @@ export class ContainerAttempt implements RunningAttempt {
 
   #kill(reason: StopReason): void {
     const { docker, clock } = this.#context;
-    if (this.#id !== null) docker.kill(this.#id).catch(() => {});
+    if (this.#id !== null) docker.containers.kill(this.#id).catch(() => {});
 
     // A silent engine kills nothing, and a worker that is shutting down has little time left.
     const isHopeless = reason === 'shutdown' && this.#context.isEngineSilent();
@@ -238,7 +238,7 @@ export class ContainerAttempt implements RunningAttempt {
 
   measure(): Promise<ResourceSample | null> | undefined {
     if (this.#id === null || !this.#hasReportedStart || this.#hasExited) return undefined;
-    this.#meter ??= new ContainerMeter(this.#context.docker, this.#id);
+    this.#meter ??= new ContainerMeter(this.#context.docker.containers, this.#id);
     return this.#meter.measure();
   }
 
@@ -250,8 +250,8 @@ export class ContainerAttempt implements RunningAttempt {
     const { docker, waitForEngine } = this.#context;
     for (;;) {
       try {
-        docker.kill(id).catch(() => {});
-        return await docker.wait(id);
+        docker.containers.kill(id).catch(() => {});
+        return await docker.exits.wait(id);
       } catch (error) {
         if (!(error instanceof DockerUnavailableError)) return;
         await waitForEngine();
@@ -268,7 +268,7 @@ export class ContainerAttempt implements RunningAttempt {
       0,
       Math.ceil((this.#killAt - this.#context.clock.nowMs()) / 1000),
     );
-    this.#context.docker.stop(this.#id, remainingSeconds).catch(() => {});
+    this.#context.docker.containers.stop(this.#id, remainingSeconds).catch(() => {});
   }
 
   /**
@@ -282,9 +282,9 @@ export class ContainerAttempt implements RunningAttempt {
     if (stopMark === 'interrupted') return false;
 
     const ignores =
-      mayRunToEnd(this.#stopReason) && (await docker.ignoresStop(id).catch(() => false));
+      mayRunToEnd(this.#stopReason) && (await docker.containers.ignoresStop(id).catch(() => false));
     const name = withMark(containerName, ignores ? 'ignoring' : 'interrupted');
-    if (!this.#isInstance) await docker.rename(id, name).catch(() => {});
+    if (!this.#isInstance) await docker.containers.rename(id, name).catch(() => {});
     return ignores;
   }
 
@@ -379,7 +379,7 @@ export class ContainerAttempt implements RunningAttempt {
     if (id === null) return this.#runFromBeginning();
 
     await this.#restartWatch.begin(id);
-    const state = (await docker.inspect(id)).State.Status;
+    const state = (await docker.containers.inspect(id)).State.Status;
     this.#exitedUnobserved = state === 'exited';
     if (state === 'created') return this.#runFromBeginning();
     if (this.#onlyCreatesContainer) return this.#outcomeWithoutStart(id);
@@ -425,7 +425,7 @@ export class ContainerAttempt implements RunningAttempt {
     if (this.#stopReason !== null) return this.#stoppedOutcome();
 
     this.#mayHaveRun = true;
-    await this.#setup.withNetwork(() => this.#context.docker.start(id));
+    await this.#setup.withNetwork(() => this.#context.docker.containers.start(id));
     return this.#followToExit(id, 'running', copied);
   }
 
@@ -445,11 +445,11 @@ export class ContainerAttempt implements RunningAttempt {
     if (state !== 'exited' && !this.#isInstance)
       this.#hadLiveRestore = docker.hasLiveRestore(LIVE_RESTORE_MAX_AGE_MS).catch(() => false);
 
-    await docker.wait(id);
+    await docker.exits.wait(id);
     this.#onExit();
     await this.#drainOutput(copied);
 
-    const { State, Config } = await docker.inspect(id);
+    const { State, Config } = await docker.containers.inspect(id);
     const wasStopped = await this.#wasStoppedFromOutside(id, State, Config.StopSignal);
     if (!this.#exitedUnobserved) await this.#restartWatch.check();
     this.#output.checkEnd(Date.parse(State.FinishedAt));
@@ -467,7 +467,7 @@ export class ContainerAttempt implements RunningAttempt {
     if (ExitCode !== 0 || isOwnStop || this.#isInstance) return false;
 
     const times = { wallMs: clock.wallMs(), exitedAt: Date.parse(FinishedAt) };
-    return docker.wasStopped(id, stopSignal, times).catch((error: unknown) => {
+    return docker.exits.wasStopped(id, stopSignal, times).catch((error: unknown) => {
       // A proxy in front of the engine's socket may forbid the events, which must not fail the job.
       if (error instanceof DockerApiError) return false;
       throw error;
@@ -495,8 +495,8 @@ export class ContainerAttempt implements RunningAttempt {
     const { onStarted } = this.#hooks;
     if (onStarted === undefined) return;
 
-    const { Image, NetworkSettings } = await docker.inspect(id);
-    const image = await docker.inspectImage(Image);
+    const { Image, NetworkSettings } = await docker.containers.inspect(id);
+    const image = await docker.images.inspect(Image);
     const imageDigest = await images.pin(this.#imageRequest, image);
     const address = Object.values(NetworkSettings?.Networks ?? {})[0]?.IPAddress || null;
     if (address !== null) await network?.onStarted(address);
@@ -518,7 +518,7 @@ export class ContainerAttempt implements RunningAttempt {
   ): ReturnType<CommandRunner> {
     const { docker, fill } = this.#context;
     if (this.#hasExited) return { error: 'the container has exited', output: '' };
-    return docker.exec(id, argv.map(fill), signal, onStarted).catch((error: Error) => {
+    return docker.commands.runCheck(id, argv.map(fill), signal, onStarted).catch((error: Error) => {
       // A check that has timed out counts as a failure only if the engine answers other calls. "No
       // such exec" means that the daemon has restarted, and has forgotten the running commands.
       const isEngineToBlame = signal.aborted

@@ -49,7 +49,7 @@ export async function startContainerCommand(
 ): Promise<RunningCommand> {
   const marker = `QUORATE_EXEC=${randomString(systemRandom, 16)}`;
   const tty = terminal && { Tty: true, ConsoleSize: [terminal.rows, terminal.columns] };
-  const id = await docker.createExec(containerId, {
+  const id = await docker.commands.create(containerId, {
     ...tty,
     Cmd: command,
     Env: [marker],
@@ -78,7 +78,8 @@ export async function startContainerCommand(
     throw error;
   }
 
-  const resize = (size: TerminalSize): void => void docker.resizeExec(id, size).catch(() => {});
+  const resize = (size: TerminalSize): void =>
+    void docker.commands.resize(id, size).catch(() => {});
   // Older engines ignore ConsoleSize.
   if (terminal !== null) resize(terminal);
 
@@ -145,7 +146,7 @@ class OutputCopier {
       if (this.#paused.signal.aborted) return 'resumed';
       if (this.#output.bufferedBytes > MAX_BUFFERED_BYTES) continue;
 
-      const state = this.#docker.inspectExec(this.#execId);
+      const state = this.#docker.commands.inspect(this.#execId);
       const hasResponded = await waitAtMost(this.#clock, PAUSED_POLL_MS, state);
       if (!hasResponded || !(await state).Running) return 'mayHaveExited';
     }
@@ -161,7 +162,7 @@ async function waitForExitCode(
   clock: Clock,
 ): Promise<number> {
   const inspectCommand = async () => {
-    const reported = await docker.inspectExec(execId);
+    const reported = await docker.commands.inspect(execId);
     await restartWatch.check();
     return reported;
   };
@@ -175,7 +176,7 @@ async function waitForExitCode(
   if (state.ExitCode !== SIGKILL_EXIT_CODE) return state.ExitCode ?? NOT_RUNNABLE_EXIT_CODE;
 
   await sleep(clock, CONTAINER_EXIT_MS);
-  const container = await docker.inspect(containerId);
+  const container = await docker.containers.inspect(containerId);
   if (container.State.Status !== 'running') throw new Error('its instance has ended');
   return state.ExitCode;
 }

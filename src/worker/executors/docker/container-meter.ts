@@ -6,7 +6,7 @@ import {
   measureGroup,
   type ResourceSample,
 } from '../../resources/cgroups.ts';
-import type { DockerClient } from './client.ts';
+import type { ContainerCalls } from './engine/containers.ts';
 
 /**
  * A container's Linux control groups. Version 1 of control groups counts processor time in a
@@ -24,26 +24,26 @@ interface ContainerGroups {
  * worker runs in a container itself.
  */
 export class ContainerMeter {
-  readonly #docker: Pick<DockerClient, 'inspect' | 'measure'>;
+  readonly #containers: Pick<ContainerCalls, 'inspect' | 'measure'>;
   readonly #id: string;
   #groups: ContainerGroups | 'notLookedUp' | 'invisible' = 'notLookedUp';
 
-  constructor(docker: Pick<DockerClient, 'inspect' | 'measure'>, id: string) {
-    this.#docker = docker;
+  constructor(containers: Pick<ContainerCalls, 'inspect' | 'measure'>, id: string) {
+    this.#containers = containers;
     this.#id = id;
   }
 
   /** Resolves with null if there are no figures. Rejects with the engine's errors. */
   async measure(): Promise<ResourceSample | null> {
     if (this.#groups === 'notLookedUp') {
-      const { Pid = 0 } = (await this.#docker.inspect(this.#id)).State;
+      const { Pid = 0 } = (await this.#containers.inspect(this.#id)).State;
       const memory = toContainerGroup(findCgroupOf(Pid, 'memory'), this.#id);
       const accounting = toContainerGroup(findCgroupOf(Pid, 'cpuacct'), this.#id);
       this.#groups = memory && accounting ? { memory, accounting } : 'invisible';
     }
 
     const sample = this.#groups === 'invisible' ? null : readGroups(this.#groups);
-    return sample ?? this.#docker.measure(this.#id);
+    return sample ?? this.#containers.measure(this.#id);
   }
 }
 

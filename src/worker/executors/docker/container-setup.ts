@@ -21,9 +21,10 @@ import { jitter, systemRandom } from '../../../shared/random.ts';
 import { getWritableMounts, type WriteAccess } from '../../resources/directories.ts';
 import type { ExecutorHooks } from '../executor.ts';
 import { writeResults } from '../results.ts';
-import { DockerApiError, ORIGINAL_IMAGE_LABEL } from './client.ts';
 import type { AttemptContext } from './context.ts';
 import { buildCreateRequest } from './create-request.ts';
+import { ORIGINAL_IMAGE_LABEL } from './engine/containers.ts';
+import { DockerApiError } from './engine/errors.ts';
 import { NETWORK_NOT_FOUND } from './exits/error-outcome.ts';
 import { pullImage } from './images/pull.ts';
 import { refuseUncoveredVolumes } from './images/uncovered-volumes.ts';
@@ -133,7 +134,7 @@ export class ContainerSetup {
         // container exists, at least one of the workers will see the other's container.
         conflict = await describeWriteConflict(docker, this.#assignment, writes);
         if (conflict === null) return id;
-        await docker.remove(id);
+        await docker.containers.remove(id);
       }
 
       if (conflict !== null) this.#hooks.onWaiting?.(conflict);
@@ -157,7 +158,7 @@ export class ContainerSetup {
     const { docker, containerName, volumes } = this.#context;
     try {
       this.#context.images.use(run.image);
-      const image = await docker.toLocalName(run.image);
+      const image = await docker.images.toLocalName(run.image);
       await refuseApplicationNetwork(docker, run.network);
       await refuseUncoveredVolumes(docker, this.#assignment, image);
       const prepared = await this.#prepareImageMounts({ ...run, image });
@@ -199,7 +200,7 @@ export class ContainerSetup {
     mounts: readonly Mount[],
   ): Promise<string> {
     const { docker } = this.#context;
-    if (!this.#needsRelativeLinks) return docker.create(name, request);
+    if (!this.#needsRelativeLinks) return docker.containers.create(name, request);
 
     const targets = mounts.map(({ target }) => target);
     return createWithRelativeLinks(docker, name, request, targets, this.#helperLabels);
@@ -217,7 +218,7 @@ export class ContainerSetup {
       // A second refusal is due to a link that is not the image's, such as one inside a mount.
       if (!isRefusedLink(error) || this.#needsRelativeLinks) throw error;
       this.#needsRelativeLinks = true;
-      await this.#context.docker.remove(id);
+      await this.#context.docker.containers.remove(id);
       return 'removed';
     }
   }
@@ -252,10 +253,10 @@ export class ContainerSetup {
    */
   async #reuseOrRemoveExisting(error: Error): Promise<string | null> {
     const { docker, containerName } = this.#context;
-    const { Id, Config, State } = await docker.inspect(containerName);
+    const { Id, Config, State } = await docker.containers.inspect(containerName);
     if (Config.Labels['quorate.task'] !== this.#assignment.taskId) throw error;
     if (State.Status === 'created') return Id;
-    await docker.remove(Id);
+    await docker.containers.remove(Id);
     return null;
   }
 
@@ -355,7 +356,7 @@ export class ContainerSetup {
 
     const withPermissions = [...copied, ...this.#volumeFiles].filter(hasPermissions);
     if (withPermissions.length === 0) return;
-    const { Image } = await docker.inspect(id);
+    const { Image } = await docker.containers.inspect(id);
     await putFilesWithPermissions(docker, id, withPermissions, (mount) =>
       this.#createHelper(Image, '', mount),
     );
@@ -398,7 +399,7 @@ export class ContainerSetup {
     const tmpfs = listTmpfsTargets(this.#run).map((target) => ({ target }));
     const mounts = [...volumes, ...(this.#run.mounts ?? []), ...this.#volumeFiles, ...tmpfs];
     const createWriter = async (helperMount: Mount): Promise<string> => {
-      const { Image, Config } = await docker.inspect(id);
+      const { Image, Config } = await docker.containers.inspect(id);
       return this.#createHelper(Image, Config.User ?? '', helperMount);
     };
 
@@ -413,7 +414,7 @@ export class ContainerSetup {
   async #createHelper(image: string, user: string, mount: Mount | null): Promise<string> {
     const { docker, containerName } = this.#context;
     const name = `${containerName}.${mount === null ? 'reader' : 'writer'}`;
-    await docker.remove(name);
+    await docker.containers.remove(name);
     const request = {
       Image: image,
       User: user,

@@ -50,9 +50,10 @@ import {
 import { InstanceHint } from './adoption-marker.ts';
 import type { ContainerSummary } from './api-types.ts';
 import { ContainerAttempt } from './attempt.ts';
-import { DockerClient, DockerUnavailableError, limitsMemory } from './client.ts';
+import { DockerClient, limitsMemory } from './client.ts';
 import type { AttemptContext } from './context.ts';
 import { DEFAULT_STOP_SECONDS } from './create-request.ts';
+import { DockerUnavailableError } from './engine/errors.ts';
 import { ExitWatch } from './exits/process-exit.ts';
 import { renameKeepingMark, type StopMark } from './exits/stop-marks.ts';
 import { PulledImages } from './images/cleanup.ts';
@@ -399,7 +400,10 @@ export class ContainerExecutor implements Executor {
     const { worker, logger } = this.#options;
     try {
       const timeoutMs = this.#engineState === 'notAsked' ? FIRST_LIST_TIMEOUT_MS : LIST_TIMEOUT_MS;
-      const containers = await this.#docker.list(`${WORKER_LABEL}=${worker.key}`, timeoutMs);
+      const containers = await this.#docker.containers.list(
+        `${WORKER_LABEL}=${worker.key}`,
+        timeoutMs,
+      );
       await this.networks.inspectEngine();
       if (!this.#isAdoptionDone) await this.#adopt(containers);
       return { isAvailable: true, containers };
@@ -461,8 +465,8 @@ export class ContainerExecutor implements Executor {
   async #remove({ Id, State }: ContainerSummary): Promise<void> {
     // In a forced removal, Podman 5.8.2 would wait for the container's whole stop timeout.
     if (State === 'running' && (await this.#docker.isPodman()))
-      await this.#docker.stop(Id, DEFAULT_STOP_SECONDS);
-    await this.#docker.remove(Id);
+      await this.#docker.containers.stop(Id, DEFAULT_STOP_SECONDS);
+    await this.#docker.containers.remove(Id);
   }
 
   async #readInfo(): Promise<void> {
@@ -524,7 +528,7 @@ export class ContainerExecutor implements Executor {
       if (error instanceof PolicyError) {
         const message = `the container of ${Labels['quorate.task']} is not adopted: ${error.message}`;
         logger.log('warn', message, { code: error.code });
-        await this.#docker.stop(Id, DEFAULT_STOP_SECONDS).catch(() => {});
+        await this.#docker.containers.stop(Id, DEFAULT_STOP_SECONDS).catch(() => {});
       }
       return null;
     }

@@ -27,10 +27,10 @@ export async function checkCreated(
   { programs, targets }: PreflightOptions,
 ): Promise<ExecutionOutcome> {
   const { image, network, mounts = [] } = request.run;
-  const { Config, Image } = await docker.inspect(id);
+  const { Config, Image } = await docker.containers.inspect(id);
 
   const namesNetwork = network && !NETWORK_MODE.test(network);
-  if (namesNetwork && (await docker.inspectNetwork(network)) === null)
+  if (namesNetwork && (await docker.networks.inspect(network)) === null)
     return codedFailure(
       'networkMissing',
       `the container engine of this node has no network ${network}`,
@@ -58,6 +58,6 @@ export async function checkCreated(
   }
 
   // The preflight's output tells the leader exactly which image was checked.
-  const output = (await images.pin(request, await docker.inspectImage(Image))) ?? '';
+  const output = (await images.pin(request, await docker.images.inspect(Image))) ?? '';
   return createOutcome('succeeded', { output });
 }

@@ -22,7 +22,7 @@ const GRACE_S = 5;
  * 4. Stop and delete the containers, and repeat from step 2 until none is left.
  *
  * The program is a string, because the package's files may be gone by the time it runs. It
- * therefore duplicates `DockerClient.ignoresStop`, the Podman fallback of `DockerClient.list`, and
+ * therefore duplicates `ContainerCalls.ignoresStop`, the Podman fallback of `ContainerCalls.list`, and
  * the marks of stop-marks.ts.
  */
 const SCRIPT = `

@@ -1,5 +1,6 @@
 import { sleep, systemClock } from '../../../shared/clock.ts';
-import { type DockerClient, DockerUnavailableError } from './client.ts';
+import type { DockerClient } from './client.ts';
+import { DockerUnavailableError } from './engine/errors.ts';
 
 /**
  * Notices a restart of Docker even if no call has failed. Under systemd, Docker's socket stays open
@@ -27,7 +28,7 @@ export class RestartWatch {
 
     // The container is not removed while its attempt runs, so even a normal end of this request
     // counts as a restart. An engine that merely refuses the request has not restarted.
-    this.#docker.waitForRemoval(containerId, request.aborter.signal).then(
+    this.#docker.exits.waitForRemoval(containerId, request.aborter.signal).then(
       () => {
         request.hasEnded = true;
       },
@@ -47,9 +48,11 @@ export class RestartWatch {
 
     const request = { aborter: new AbortController(), hasEnded: false };
     this.#request = request;
-    this.#docker.waitForReport(containerId, request.aborter.signal).catch((error: unknown) => {
-      request.hasEnded = error instanceof DockerUnavailableError;
-    });
+    this.#docker.exits
+      .waitForReport(containerId, request.aborter.signal)
+      .catch((error: unknown) => {
+        request.hasEnded = error instanceof DockerUnavailableError;
+      });
   }
 
   /** Rejects with DockerUnavailableError if a response since `begin` may be from a new daemon. */

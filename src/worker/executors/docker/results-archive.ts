@@ -46,7 +46,7 @@ export async function putFiles(
     mode: 0o444,
     content,
   }));
-  await docker.extract(id, await packArchive(entries));
+  await docker.archives.extract(id, await packArchive(entries));
 }
 
 /** Puts the results, and a value file that any user can write, into a created container's root. */
@@ -66,12 +66,12 @@ export async function putJobFiles(
   }
 
   // The archive ends with an error if the file cannot be read, and so does the request.
-  await docker.extract(id, await packArchive(entries));
+  await docker.archives.extract(id, await packArchive(entries));
 }
 
 /** The ids with which a created container will run. Throws the engine's errors. */
 export async function findUser(docker: DockerClient, id: string) {
-  const name = (await docker.inspect(id)).Config.User || '0:0';
+  const name = (await docker.containers.inspect(id)).Config.User || '0:0';
   const { uid, gid } = await lookUpOwner(docker, id, name);
   if (Number.isNaN(uid)) throw new Error(`its image has no user ${name.split(':')[0]}`);
   return { uid, gid: gid || 0 };
@@ -115,7 +115,7 @@ export async function fetchValueFile(
     throw new Error(`it sent no ${path}`);
   };
 
-  return (await docker.readArchive(id, path, readFirstEntry)) ?? NO_VALUE;
+  return (await docker.archives.read(id, path, readFirstEntry)) ?? NO_VALUE;
 }
 
 /** The bits of a mode that Go's io/fs calls ModeType. A regular file has none of them. */

@@ -2,7 +2,8 @@ import { errorToOutcome } from '../../errors.ts';
 import { codedFailure, type ExecutionOutcome, failure } from '../../executor.ts';
 import type { AttemptOutput } from '../../output.ts';
 import { isResultPurged } from '../../results.ts';
-import { DockerApiError, type DockerClient } from '../client.ts';
+import type { DockerClient } from '../client.ts';
+import { DockerApiError } from '../engine/errors.ts';
 import { isSha256 } from '../images/image.ts';
 import { ImagePullError } from '../images/pull.ts';
 import { PolicyError } from '../policy.ts';
@@ -87,7 +88,7 @@ async function explainApiError(
 /** Like a shell, the engine sets 127 for a missing program and 126 for an unusable one. */
 async function findStartExitCode(docker: DockerClient, id: string | null): Promise<number | null> {
   if (id === null) return null;
-  return docker.inspect(id).then(
+  return docker.containers.inspect(id).then(
     ({ State }) => (State.ExitCode > 0 ? State.ExitCode : null),
     () => null,
   );

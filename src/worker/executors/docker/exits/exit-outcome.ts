@@ -58,7 +58,7 @@ export async function toExitOutcome(
   const oomCause = countMachineOomKills() > exit.earlierOomKills ? findOomKill(id) : null;
   const isOomKilled = exit.isOomReported || oomCause !== null;
   const isCauseUnknown = exit.wasUnobserved || (wasKilled && !isOomKilled);
-  const events = isCauseUnknown ? await docker.events(id, clock.wallMs()) : [];
+  const events = isCauseUnknown ? await docker.exits.events(id, clock.wallMs()) : [];
 
   if (exit.wasUnobserved && (await mayHaveBeenStoppedByEngine(context, exit, events)))
     return createOutcome('released', {
@@ -97,7 +97,7 @@ async function fetchValue(
 ): Promise<ValueFile> {
   // Most jobs mount nothing, and are spared the inspection.
   const hasMounts = volumes.length > 0 || (run.type === 'container' && Boolean(run.mounts?.length));
-  const link = hasMounts ? findDetourLink(await docker.inspect(id)) : null;
+  const link = hasMounts ? findDetourLink(await docker.containers.inspect(id)) : null;
   return whileCopying(link, () => fetchValueFile(docker, id));
 }
 

@@ -15,7 +15,9 @@
  * address the container by its old name. So if both rename it at the same time, the second rename
  * fails, and no mark is lost.
  */
-import { DockerApiError, type DockerClient } from '../client.ts';
+
+import type { DockerClient } from '../client.ts';
+import { DockerApiError } from '../engine/errors.ts';
 
 export type StopMark = 'interrupted' | 'ignoring';
 
@@ -35,11 +37,11 @@ export async function renameKeepingMark(
   // A failed rename is repeated only if the reaper has changed the name in the meantime.
   let tried = '';
   for (;;) {
-    const current = (await docker.inspect(id)).Name.replace(/^\//, '');
+    const current = (await docker.containers.inspect(id)).Name.replace(/^\//, '');
     const mark = findMark(current);
     if (current === tried || current === withMark(name, mark)) return mark;
     tried = current;
-    await docker.rename(current, withMark(name, mark)).catch((error) => {
+    await docker.containers.rename(current, withMark(name, mark)).catch((error) => {
       if (!(error instanceof DockerApiError)) throw error;
     });
   }

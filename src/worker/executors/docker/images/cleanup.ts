@@ -140,13 +140,13 @@ export class PulledImages {
 
   /** Runs `pull` and records the image, unless somebody else had already put it into the engine. */
   async track(name: string, pull: () => Promise<void>): Promise<void> {
-    const before = await this.#docker.listImages();
+    const before = await this.#docker.images.list();
     await this.withSpace(name, pull);
     // Another version of the image that had no space did fit, so that report is out of date.
     if (this.withoutSpace !== null && toRepository(this.withoutSpace) === toRepository(name))
       this.#setWithoutSpace(null);
 
-    const { Id, RepoDigests } = await this.#docker.inspectImage(normalizeImageName(name));
+    const { Id, RepoDigests } = await this.#docker.images.inspect(normalizeImageName(name));
     if (Id === undefined) return;
     const known = this.#byId.get(Id)?.names;
     const belongsToOthers = known === undefined && before.some((image) => image.Id === Id);
@@ -307,7 +307,7 @@ export class PulledImages {
     const { logger } = this.#options;
     try {
       // An engine refuses to remove an image by its id while it has several tags.
-      for (const name of [...tags.slice(1), id]) await this.#docker.removeImage(name);
+      for (const name of [...tags.slice(1), id]) await this.#docker.images.remove(name);
       this.#byId.delete(id);
       this.#removalCount++;
       logger.log('info', 'an old image was removed', { image: image.names[0] });
@@ -324,9 +324,9 @@ export class PulledImages {
   async #syncWithEngine(): Promise<UnusedImage[]> {
     const recorded = [...this.#byId];
     const present = new Map(
-      (await this.#docker.listImages()).map((details) => [details.Id, listTags(details)]),
+      (await this.#docker.images.list()).map((details) => [details.Id, listTags(details)]),
     );
-    const used = new Set(await this.#docker.listUsedImages());
+    const used = new Set(await this.#docker.images.listUsed());
 
     const unused: UnusedImage[] = [];
     for (const [id, image] of recorded) {

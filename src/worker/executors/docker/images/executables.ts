@@ -99,7 +99,7 @@ async function readHead(
 
 /** The target of a link, the first bytes of an executable, or null for any other path. */
 export function readEntry(docker: DockerClient, id: string, path: string) {
-  return docker.readArchive(id, path, async (archive) => {
+  return docker.archives.read(id, path, async (archive) => {
     for await (const { header, content } of readEntries(archive)) {
       if (header.type === 'symlink') return header.linkname ?? '';
       const isExecutable = header.type !== 'directory' && (header.mode & 0o111) !== 0;
@@ -182,8 +182,8 @@ async function findForeignArchitecture(docker: DockerClient, head: Buffer): Prom
 
   // A worker that runs in a container cannot see the emulators. But if a container of this
   // architecture is running, there must be an emulator for it.
-  for (const image of new Set(await docker.listUsedImages({ all: false }))) {
-    if ((await docker.inspectImage(image)).Architecture === architecture.name) return null;
+  for (const image of new Set(await docker.images.listUsed({ all: false }))) {
+    if ((await docker.images.inspect(image)).Architecture === architecture.name) return null;
   }
   return architecture.name;
 }

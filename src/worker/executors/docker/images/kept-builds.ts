@@ -9,7 +9,8 @@
  */
 import { normalizeImageName, splitImageName } from '../../../../protocol/image-name.ts';
 import type { ImageDetails } from '../api-types.ts';
-import { DockerApiError, type DockerClient } from '../client.ts';
+import type { DockerClient } from '../client.ts';
+import { DockerApiError } from '../engine/errors.ts';
 import { isInContainerdStore } from './image.ts';
 
 const SUFFIX = '-quorate-kept';
@@ -34,18 +35,18 @@ export async function keepBuild(
   const isKept = names.includes(`${repository}${SUFFIX}:${tag}`);
   if (isKept || !names.includes(ownName)) return;
 
-  await docker.tagImage(Id, repository + SUFFIX, tag).catch(ignoreRefusal);
+  await docker.images.tag(Id, repository + SUFFIX, tag).catch(ignoreRefusal);
   await releaseRemovedBuilds(docker).catch(ignoreRefusal);
 }
 
 /** If the user has removed `app:1`, its second name must not keep the disk full. */
 async function releaseRemovedBuilds(docker: DockerClient): Promise<void> {
-  const names = new Set((await docker.listImages()).flatMap(({ RepoTags }) => RepoTags ?? []));
+  const names = new Set((await docker.images.list()).flatMap(({ RepoTags }) => RepoTags ?? []));
   for (const name of names) {
     const { repository, tag } = splitImageName(name);
     if (!repository.endsWith(SUFFIX)) continue;
 
     const firstName = `${repository.slice(0, -SUFFIX.length)}:${tag}`;
-    if (!names.has(firstName)) await docker.removeImage(name).catch(ignoreRefusal);
+    if (!names.has(firstName)) await docker.images.remove(name).catch(ignoreRefusal);
   }
 }

@@ -39,11 +39,11 @@ export async function isInRegistry(
     if (registryLogin) {
       const { registry, username, password } = registryLogin;
       const login = { username, password, serveraddress: toServerAddress(registry) };
-      if (await docker.canPull(name, login, signal)) return true;
+      if (await docker.images.canPull(name, login, signal)) return true;
     }
 
     const ownLogin = await findRegistryLogin(name, signal).catch(() => null);
-    return !signal.aborted && (await docker.canPull(name, ownLogin, signal));
+    return !signal.aborted && (await docker.images.canPull(name, ownLogin, signal));
   } finally {
     timer.cancel();
   }

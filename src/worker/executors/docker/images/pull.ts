@@ -4,7 +4,8 @@ import type { Clock } from '../../../../shared/clock.ts';
 import type { ExecutorHooks } from '../../executor.ts';
 import { SecretMask } from '../../secret-mask.ts';
 import type { PullEvent } from '../api-types.ts';
-import { DockerApiError, type DockerClient } from '../client.ts';
+import type { DockerClient } from '../client.ts';
+import { DockerApiError } from '../engine/errors.ts';
 import { findRegistryLogin, toServerAddress } from './registry-login.ts';
 
 /** Each progress report is a write to the cluster's log. */
@@ -53,7 +54,7 @@ export async function pullImage(image: string, options: PullOptions): Promise<vo
       loginError = ` (no login was sent: ${error.message})`;
       return null;
     });
-    await docker.pull(image, login, signal, trackProgress(image, options));
+    await docker.images.pull(image, login, signal, trackProgress(image, options));
     progress(null, null);
   } catch (error) {
     if (timeout.signal.aborted)
@@ -86,7 +87,7 @@ async function pullWithApplicationLogin(
 ): Promise<'pulled' | { readonly error: string }> {
   const login = { username, password, serveraddress: toServerAddress(registry) };
   try {
-    await options.docker.pull(image, login, options.signal, trackProgress(image, options));
+    await options.docker.images.pull(image, login, options.signal, trackProgress(image, options));
     return 'pulled';
   } catch (error) {
     if (!(error instanceof DockerApiError)) throw error;

@@ -16,7 +16,7 @@ export async function refuseUncoveredVolumes(
   const coveredPaths = (instance ?? preflight)?.coveredPaths;
   if (coveredPaths === undefined || run.type !== 'container') return;
 
-  const imageVolumes = listImageVolumes(await docker.inspectImage(localName));
+  const imageVolumes = listImageVolumes(await docker.images.inspect(localName));
   const paths = listUncovered(imageVolumes, coveredPaths);
   if (paths.length > 0)
     throw new PolicyError('imageVolumeNotKept', describeRefusal(run.image, paths));

@@ -20,7 +20,8 @@ import type { WallTime } from '../../../../model/time.ts';
 import { type Clock, pause } from '../../../../shared/clock.ts';
 import type { OutputStream } from '../../exec/launcher.ts';
 import type { AttemptOutput, StoredEnd } from '../../output.ts';
-import { DockerApiError, type DockerClient } from '../client.ts';
+import type { DockerClient } from '../client.ts';
+import { DockerApiError } from '../engine/errors.ts';
 import { Attachment } from './attachment.ts';
 import { FirstLine } from './first-line.ts';
 import { LINE_PART_BYTES, type LogLine } from './frames.ts';
@@ -54,7 +55,7 @@ interface StoredEndPosition extends LogPosition {
 }
 
 export interface ContinuationOptions extends LogReaderOptions {
-  readonly docker: Pick<DockerClient, 'attach' | 'inspect' | 'logs' | 'wait'>;
+  readonly docker: Pick<DockerClient, 'containers' | 'exits'>;
   readonly output: AttemptOutput;
   readonly clock: Clock;
   /** Ends all requests. The caller must abort it if `run` resolves with false. */
@@ -86,7 +87,7 @@ export class LogContinuation {
     if (from === null) return false;
 
     const requestedAt = Math.floor(clock.wallMs());
-    const stream = await docker.attach(id, signal).catch((error: unknown) => {
+    const stream = await docker.containers.attach(id, signal).catch((error: unknown) => {
       // Docker refuses to attach to a paused container.
       if (error instanceof DockerApiError) return null;
       throw error;
@@ -96,7 +97,7 @@ export class LogContinuation {
     const attachedAt = clock.wallMs();
 
     // If the container exited just before the attach, the stream never ends.
-    if ((await docker.inspect(id)).State.Status === 'exited') {
+    if ((await docker.containers.inspect(id)).State.Status === 'exited') {
       await this.#copyBetween(from, END_OF_LOG);
       return true;
     }
@@ -237,7 +238,7 @@ export class LogContinuation {
     if (this.#firstLines.size === 0) return;
 
     // The engine logs a last line without a line feed only when the container exits.
-    await docker.wait(id);
+    await docker.exits.wait(id);
     for (const firstLine of this.#firstLines.values()) await firstLine.finish(clock.wallMs());
   }
 

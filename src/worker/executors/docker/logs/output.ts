@@ -16,7 +16,8 @@ import { access, constants, stat } from 'node:fs/promises';
 import type { WallTime } from '../../../../model/time.ts';
 import { type Clock, pause } from '../../../../shared/clock.ts';
 import type { AttemptOutput, StoredEnd } from '../../output.ts';
-import type { DockerClient, LogRange } from '../client.ts';
+import type { DockerClient } from '../client.ts';
+import type { LogRange } from '../engine/containers.ts';
 import { LogContinuation } from './continuation.ts';
 import {
   DroppedLineFeeds,
@@ -102,7 +103,7 @@ export class ContainerOutput {
    */
   async attach(id: string): Promise<{ readonly copied: Promise<void> }> {
     const signal = this.#beginReading();
-    const stream = await this.#docker.attach(id, signal);
+    const stream = await this.#docker.containers.attach(id, signal);
     this.#advanceTo(this.#clock.wallMs());
     return { copied: this.#markGapOnFailure(this.#copyAttached(stream), signal) };
   }
@@ -250,7 +251,7 @@ export class ContainerOutput {
   ): Promise<AsyncIterable<LogLine> | null> {
     if (!(await this.#docker.isPodman())) return this.#readLog(id, { follow }, signal);
 
-    const { LogPath, State } = await this.#docker.inspect(id);
+    const { LogPath, State } = await this.#docker.containers.inspect(id);
     const file = await access(LogPath, constants.R_OK)
       .then(() => stat(LogPath))
       .catch(() => null);
@@ -272,7 +273,7 @@ export class ContainerOutput {
     const stop = (): void => {
       isFollowing = false;
     };
-    const exited = follow ? this.#docker.wait(id) : null;
+    const exited = follow ? this.#docker.exits.wait(id) : null;
     void exited?.then(stop, stop);
     const waitForMore = async (): Promise<boolean> => {
       if (isFollowing) await pause(this.#clock, LOG_POLL_MS, signal);
@@ -329,8 +330,8 @@ export class ContainerOutput {
     this.markGap(reason);
 
     const isRunning = async (): Promise<boolean> =>
-      (await this.#docker.inspect(id)).State.Status !== 'exited';
-    const stream = (await isRunning()) ? await this.#docker.attach(id, signal) : null;
+      (await this.#docker.containers.inspect(id)).State.Status !== 'exited';
+    const stream = (await isRunning()) ? await this.#docker.containers.attach(id, signal) : null;
     const since = this.#copiedUntil;
     // If the container exited just before the attach, the stream never ends.
     const isAttached = stream !== null && (await isRunning());
@@ -348,7 +349,7 @@ export class ContainerOutput {
   async *#readLog(id: string, range: LogRange, signal: AbortSignal): AsyncGenerator<LogLine> {
     const droppedLineFeeds = new DroppedLineFeeds();
     this.#lacksLineFeed.clear();
-    for await (const frame of readFrames(await this.#docker.logs(id, range, signal))) {
+    for await (const frame of readFrames(await this.#docker.containers.logs(id, range, signal))) {
       this.frames++;
       const line = parseLogFrame(frame);
       const { stream, loggedAt } = line;

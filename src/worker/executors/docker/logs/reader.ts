@@ -1,5 +1,6 @@
 import type { WallTime } from '../../../../model/time.ts';
-import type { DockerClient, LogRange } from '../client.ts';
+import type { DockerClient } from '../client.ts';
+import type { LogRange } from '../engine/containers.ts';
 import { DroppedLineFeeds, LINE_FEED, type LogLine, parseLogFrame, readFrames } from './frames.ts';
 
 /** The most output of one source that is held in memory to be compared with another source. */
@@ -11,7 +12,7 @@ export const MAX_COMPARED_BYTES = 2 << 20;
 const TAIL_LINES = 100;
 
 export interface LogReaderOptions {
-  readonly docker: Pick<DockerClient, 'logs'>;
+  readonly docker: Pick<DockerClient, 'containers'>;
   readonly id: string;
   readonly signal: AbortSignal;
   /** Called for each frame that is read from the engine's log, even if the frame is not copied. */
@@ -56,7 +57,7 @@ export class LogReader {
   async *#read(range: LogRange): AsyncGenerator<LogLine> {
     const { docker, id, signal, noteProgress } = this.#options;
     const droppedLineFeeds = new DroppedLineFeeds();
-    for await (const frame of readFrames(await docker.logs(id, range, signal))) {
+    for await (const frame of readFrames(await docker.containers.logs(id, range, signal))) {
       noteProgress();
       const line = parseLogFrame(frame);
       const lacksLineFeed = droppedLineFeeds.checkNext(line);

@@ -55,11 +55,11 @@ export async function putFilesWithPermissions(
     if (isInVolume) {
       const source = dirname(file.source);
       const writer = await createWriter({ source, target: HELPER_TARGET, readOnly: false });
-      await docker
+      await docker.archives
         .extractWithOwners(writer, archive, HELPER_TARGET)
-        .finally(() => docker.remove(writer));
+        .finally(() => docker.containers.remove(writer));
     } else {
-      await docker.extractWithOwners(id, archive, '/');
+      await docker.archives.extractWithOwners(id, archive, '/');
     }
   }
 }

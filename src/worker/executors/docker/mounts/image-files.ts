@@ -77,7 +77,7 @@ export async function copyImageFiles(
 
     const repacker = new Repacker(archive, { prefix, user, keepsOwners, beforeCopy });
     await Promise.all([
-      docker.extractUntil(writer, archive.stream, HELPER_TARGET, ended.signal),
+      docker.archives.extractUntil(writer, archive.stream, HELPER_TARGET, ended.signal),
       readDirectory(docker, reader, path, ended.signal, repacker.add).then(() => repacker.end()),
     ]);
     return { user, directory: repacker.directory, hasFiles: repacker.hasFiles };
@@ -85,7 +85,10 @@ export async function copyImageFiles(
     abort();
     archive.stream.destroy();
     signal.removeEventListener('abort', abort);
-    await Promise.all([docker.remove(reader), writer && docker.remove(writer)]);
+    await Promise.all([
+      docker.containers.remove(reader),
+      writer && docker.containers.remove(writer),
+    ]);
   }
 }
 
@@ -174,8 +177,8 @@ export async function isEmptyForEngine(
   };
 
   try {
-    return (await docker.readArchive(id, HELPER_TARGET, hasOnlyItself)) === true;
+    return (await docker.archives.read(id, HELPER_TARGET, hasOnlyItself)) === true;
   } finally {
-    await docker.remove(id);
+    await docker.containers.remove(id);
   }
 }

@@ -25,7 +25,7 @@ import { join, posix } from 'node:path';
 import { isWithin } from '../../../../cluster/queries/services/services.ts';
 import type { Mount } from '../../../../model/task.ts';
 import type { RestoredFile, UserIds } from '../../../resources/attempt-resources.ts';
-import { DockerApiError } from '../client.ts';
+import { DockerApiError } from '../engine/errors.ts';
 import { PolicyError } from '../policy.ts';
 import { type FillOptions, fillDirectory, fillVolume } from './fill.ts';
 import { type LateMounts, prepareLateMounts } from './late-mounts.ts';
@@ -68,7 +68,7 @@ export async function prepareMounts(
   const { docker, image, volumes, mounts } = options;
   if (volumes.length + mounts.length === 0) return { added: [], late: null };
 
-  const { Id, Config } = await docker.inspectImage(image);
+  const { Id, Config } = await docker.images.inspect(image);
   if (Id === undefined) throw new DockerApiError(404, `no such image: ${image}`);
 
   for (const volume of volumes) {

@@ -35,9 +35,9 @@ export async function createMountPoints(
       const mountPoint = { target: join(HELPER_TARGET, name), volume: helperMount };
       await createParents(docker, id, await findMissingParents([mountPoint]));
       const archive = await packArchive([{ name, type, ...(await findUser(docker, id)) }]);
-      await docker.extract(id, archive, HELPER_TARGET);
+      await docker.archives.extract(id, archive, HELPER_TARGET);
     } finally {
-      await docker.remove(id);
+      await docker.containers.remove(id);
     }
   }
 }

@@ -2,7 +2,8 @@
 import { posix } from 'node:path';
 import { addAbortSignal, type Readable } from 'node:stream';
 import { type Header, readEntries } from '../../../../shared/tar.ts';
-import { type DockerClient, NO_TIMEOUT } from '../client.ts';
+import type { DockerClient } from '../client.ts';
+import { NO_TIMEOUT } from '../engine/connection.ts';
 import { getPathStat } from '../results-archive.ts';
 
 /** Called for each entry of an archive. A visitor does not have to read the entry's content. */
@@ -37,20 +38,20 @@ export async function readDirectory(
 
   if (!(await docker.isPodman())) {
     // With the slash, a link to a directory is followed.
-    await docker.readArchive(id, `${path}/`, readBelow(`/${posix.basename(path)}`), NO_TIMEOUT);
+    await docker.archives.read(id, `${path}/`, readBelow(`/${posix.basename(path)}`), NO_TIMEOUT);
     return;
   }
 
   // Podman's archive of a path has the wrong owners, and omits the files in a VOLUME. So read the
   // export of the whole container, which has neither problem.
-  await docker.readExport(id, readBelow(await resolveLinks(docker, id, path)));
+  await docker.archives.readExport(id, readBelow(await resolveLinks(docker, id, path)));
 
   // Visit each link to the outside as an ordinary file, with the content of its target.
   for (const link of linksToOutside) {
     const read = forEachEntry(({ type, size }, content) =>
       visit({ ...link, type, size, linkname: '' }, content),
     );
-    await docker.readArchive(id, `/${link.linkname}`, read, NO_TIMEOUT);
+    await docker.archives.read(id, `/${link.linkname}`, read, NO_TIMEOUT);
   }
 }
 
@@ -59,7 +60,7 @@ async function resolveLinks(docker: DockerClient, id: string, path: string): Pro
   let resolved = '/';
   for (const name of path.split('/').filter(Boolean)) {
     const next = posix.join(resolved, name);
-    const response = await docker.headArchive(id, next);
+    const response = await docker.archives.head(id, next);
     resolved = (response && getPathStat(response).linkTarget) || next;
   }
   return resolved;

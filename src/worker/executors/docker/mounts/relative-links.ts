@@ -9,14 +9,16 @@
  * 1. In a container without mounts, /var/run is replaced by a link to `../run`.
  * 2. That container is committed as a temporary image, from which the real container is created.
  * 3. The temporary image is removed. The container keeps its files, and has a label with the id of
- *    the original image, which is the id that `DockerClient` reports.
+ *    the original image, which is the id that `ContainerCalls` reports.
  *
  * It would be simpler to give the engine the target /run/postgresql, but the path of a VOLUME cannot
  * be changed.
  */
 import { posix } from 'node:path';
 import { type NewEntry, packArchive } from '../../../../shared/tar.ts';
-import { DockerApiError, type DockerClient, ORIGINAL_IMAGE_LABEL } from '../client.ts';
+import type { DockerClient } from '../client.ts';
+import { ORIGINAL_IMAGE_LABEL } from '../engine/containers.ts';
+import { DockerApiError } from '../engine/errors.ts';
 import { readEntry } from '../images/executables.ts';
 import { listImageVolumes } from '../images/image.ts';
 
@@ -42,7 +44,7 @@ export async function checkCopying(docker: DockerClient, id: string): Promise<vo
 }
 
 /**
- * Like `docker.create`, but the links on the way to `targets` and to the image's VOLUMEs are
+ * Like `containers.create`, but the links on the way to `targets` and to the image's VOLUMEs are
  * relative. `helperLabels` are for the container of step 1.
  */
 export async function createWithRelativeLinks(
@@ -52,13 +54,13 @@ export async function createWithRelativeLinks(
   targets: readonly string[],
   helperLabels: CreateRequest['Labels'],
 ): Promise<string> {
-  const original = await docker.inspectImage(request.Image);
+  const original = await docker.images.inspect(request.Image);
   if (original.Id === undefined) throw new DockerApiError(404, `no such image: ${request.Image}`);
   const imageVolumes = listImageVolumes(original);
 
   const helperName = `${name}.links`;
-  await docker.remove(helperName);
-  const helper = await docker.create(helperName, {
+  await docker.containers.remove(helperName);
+  const helper = await docker.containers.create(helperName, {
     Image: original.Id,
     // The temporary image inherits this command, so it must not be a placeholder.
     Entrypoint: request.Entrypoint,
@@ -76,14 +78,14 @@ export async function createWithRelativeLinks(
     const links: NewEntry[] = [];
     for (const path of [...targets, ...imageVolumes])
       links.push(...(await listRelativeLinks(docker, helper, path)));
-    await docker.extract(helper, await packArchive(links));
-    image = await docker.commit(helper);
+    await docker.archives.extract(helper, await packArchive(links));
+    image = await docker.containers.commit(helper);
 
     const Labels = { ...request.Labels, [ORIGINAL_IMAGE_LABEL]: original.Id };
-    return await docker.create(name, { ...request, Image: image, Labels });
+    return await docker.containers.create(name, { ...request, Image: image, Labels });
   } finally {
-    if (image !== undefined) await docker.removeImage(image, { force: true });
-    await docker.remove(helper);
+    if (image !== undefined) await docker.images.remove(image, { force: true });
+    await docker.containers.remove(helper);
   }
 }
 

@@ -15,17 +15,17 @@ export async function removeData(docker: DockerClient, volumePath: string): Prom
   const name = `quorate-remover-${key}`;
   const image = `localhost/${name}`;
   const cleanUp = async (): Promise<void> => {
-    await docker.remove(name);
-    await docker.removeImage(image);
+    await docker.containers.remove(name);
+    await docker.images.remove(image);
   };
 
   await cleanUp();
   try {
-    await docker.importImage(image, await packArchive([{ name: key }]));
+    await docker.images.import(image, await packArchive([{ name: key }]));
     // Whatever is mounted inside the volume is not its data, and must stay out of the engine's
     // reach.
     const BindOptions = { NonRecursive: true };
-    const id = await docker.create(name, {
+    const id = await docker.containers.create(name, {
       Image: image,
       Cmd: ['unused'],
       HostConfig: {
@@ -34,7 +34,12 @@ export async function removeData(docker: DockerClient, volumePath: string): Prom
       },
     });
     const { signal } = new AbortController();
-    await docker.extractUntil(id, await packArchive([{ name: 'data' }]), HELPER_TARGET, signal);
+    await docker.archives.extractUntil(
+      id,
+      await packArchive([{ name: 'data' }]),
+      HELPER_TARGET,
+      signal,
+    );
   } finally {
     await cleanUp();
   }

@@ -33,11 +33,14 @@ export async function putRestoredFile(
       archive.end();
     };
     const stopped = AbortSignal.any([signal, ended.signal]);
-    await Promise.all([copy(), docker.extractUntil(id, archive.stream, HELPER_TARGET, stopped)]);
+    await Promise.all([
+      copy(),
+      docker.archives.extractUntil(id, archive.stream, HELPER_TARGET, stopped),
+    ]);
   } finally {
     ended.abort();
     archive.stream.destroy();
-    await docker.remove(id);
+    await docker.containers.remove(id);
   }
 }
 

@@ -83,7 +83,7 @@ export async function createParents(
   // Podman writes into a volume only if the archive is extracted there.
   for (const [{ target }, paths] of missing) {
     const headers = [...new Set(paths)].map((name) => ({ name, ...directory }));
-    await docker.extract(id, await packArchive(headers), target);
+    await docker.archives.extract(id, await packArchive(headers), target);
   }
 }
 

@@ -8,7 +8,7 @@
 import { chmod, chown, realpath, stat } from 'node:fs/promises';
 import { basename, dirname } from 'node:path';
 import { packArchive } from '../../../../shared/tar.ts';
-import { DockerUnavailableError } from '../client.ts';
+import { DockerUnavailableError } from '../engine/errors.ts';
 import {
   type CopyResult,
   HELPER_TARGET,
@@ -89,8 +89,8 @@ async function setByEngine(
   const id = await createHelper({ source: dirname(path), target: HELPER_TARGET, readOnly: false });
   try {
     const archive = await packArchive([{ name: basename(path), type: 'directory', ...wanted }]);
-    await docker.extract(id, archive, HELPER_TARGET);
+    await docker.archives.extract(id, archive, HELPER_TARGET);
   } finally {
-    await docker.remove(id);
+    await docker.containers.remove(id);
   }
 }

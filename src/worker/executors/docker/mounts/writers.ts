@@ -33,7 +33,7 @@ export async function describeWriteConflict(
   writes: readonly WriteAccess[],
 ): Promise<string | null> {
   if (writes.length === 0) return null;
-  const others = (await docker.list(WRITES_LABEL))
+  const others = (await docker.containers.list(WRITES_LABEL))
     .filter(({ State }) => !ENDED.includes(State))
     .filter(
       ({ Labels }) => Labels['quorate.task'] !== taskId || Labels['quorate.epoch'] !== `${epoch}`,

@@ -19,7 +19,8 @@ import type { ContainerRun } from '../../../../model/task.ts';
 import type { Logger } from '../../../../shared/logger.ts';
 import { createSerialQueue } from '../../../../shared/serial-queue.ts';
 import type { ContainerSummary } from '../api-types.ts';
-import { DockerApiError, type DockerClient } from '../client.ts';
+import type { DockerClient } from '../client.ts';
+import { DockerApiError } from '../engine/errors.ts';
 import { PolicyError } from '../policy.ts';
 import { HostsFiles, type HostsFilesOptions } from './hosts-files.ts';
 import { amendFirewall, BRIDGE_PREFIX, listBridges } from './podman-firewall.ts';
@@ -136,7 +137,7 @@ export class ApplicationNetworks {
   async inspectEngine(): Promise<void> {
     if (this.#isPodman) return this.#enqueue(() => this.#inspectPodman());
     try {
-      const bridge = await this.#docker.inspectNetwork('bridge');
+      const bridge = await this.#docker.networks.inspect('bridge');
       const masquerades = bridge?.Options?.['com.docker.network.bridge.enable_ip_masquerade'];
       this.#isPodman = masquerades === undefined && (await this.#docker.isPodman());
       this.#hasFirewall = this.#isPodman || masquerades === 'true';
@@ -380,7 +381,7 @@ export class ApplicationNetworks {
   }
 
   async #findUse(name: string, subnet: string): Promise<NetworkUse> {
-    const containers = await this.#docker.list(`${NETWORK_LABEL}=${name}`);
+    const containers = await this.#docker.containers.list(`${NETWORK_LABEL}=${name}`);
     const members = [...this.#members]
       .filter(([membership]) => membership.name === name)
       .map(([{ address }, { service, version, stopsFirst, healthyAddress }]) => {
@@ -420,7 +421,7 @@ export class ApplicationNetworks {
   }
 
   async #findRange(name: string) {
-    const network = await this.#docker.inspectNetwork(name);
+    const network = await this.#docker.networks.inspect(name);
     return network?.IPAM?.Config?.find(({ Subnet }) => Subnet?.includes('.'));
   }
 
@@ -460,13 +461,13 @@ export class ApplicationNetworks {
 
     const probe = `${name}-${hash(this.#worker.nodeId).slice(0, 8)}`;
     // PERF: an internal network needs fewer firewall rules, which halves Docker's work for it.
-    await docker.createNetwork({ ...common, Name: probe, Internal: !this.#isPodman });
+    await docker.networks.create({ ...common, Name: probe, Internal: !this.#isPodman });
     const Subnet = await this.#findSubnet(probe);
-    await docker.removeNetwork(probe);
+    await docker.networks.remove(probe);
     if (Subnet === undefined) return;
 
     if (this.#isPodman) return this.#createOnPodman(name, Subnet, common.Labels);
-    await docker.createNetwork({
+    await docker.networks.create({
       ...common,
       Name: name,
       IPAM: { Driver: 'default', Config: [{ Subnet, IPRange: getLowerHalf(Subnet) }] },
@@ -484,7 +485,7 @@ export class ApplicationNetworks {
     // As with Docker, the engine gives out only the lower half. The upper half is the worker's.
     const subnets = [{ subnet, lease_range: { end_ip: getMiddle(subnet, -1) } }];
     const create = (isolate: string): Promise<void> =>
-      this.#docker.createPodmanNetwork({
+      this.#docker.networks.createOnPodman({
         name,
         labels,
         subnets,
@@ -508,16 +509,16 @@ export class ApplicationNetworks {
       if (!own.has(name)) this.#addresses.delete(name);
     }
 
-    const others = (await this.#docker.listNetworks(APPLICATION_LABEL)).filter(
+    const others = (await this.#docker.networks.list(APPLICATION_LABEL)).filter(
       ({ Name }) => !own.has(Name),
     );
     if (others.length === 0) return;
 
     // Docker itself protects only the networks of containers that have started.
-    const containers = await this.#docker.list(NETWORK_LABEL);
+    const containers = await this.#docker.containers.list(NETWORK_LABEL);
     const used = new Set(containers.map(({ Labels }) => Labels[NETWORK_LABEL]));
     for (const { Id, Name } of others) {
-      if (!used.has(Name)) await this.#docker.removeNetwork(Id);
+      if (!used.has(Name)) await this.#docker.networks.remove(Id);
     }
   }
 }
@@ -543,7 +544,7 @@ export async function refuseApplicationNetwork(
   // Refuse a reserved name even if the network does not exist yet, because the network could be
   // created before the container starts.
   const isReserved = NAME.test(network);
-  if (isReserved || (await docker.inspectNetwork(network))?.Labels?.[APPLICATION_LABEL])
+  if (isReserved || (await docker.networks.inspect(network))?.Labels?.[APPLICATION_LABEL])
     throw new PolicyError(
       'networkNotAllowed',
       `network ${network} belongs to an application: to join it, add a service or schedule without a network to that application's file`,

@@ -354,8 +354,11 @@ t.test(
 
     t.intercept(process, 'env', { value: { ...process.env, DOCKER_HOST: 'tcp://127.0.0.1:2376' } });
     const engine = new DockerClient(join(folder, 'socket'));
-    t.equal(await engine.create('a', { Env: ['TOKEN=secret'] }), '/containers/create?name=a');
-    await t.rejects(engine.list('a=b', 10), /no response within 10 ms/);
+    t.equal(
+      await engine.containers.create('a', { Env: ['TOKEN=secret'] }),
+      '/containers/create?name=a',
+    );
+    await t.rejects(engine.containers.list('a=b', 10), /no response within 10 ms/);
   },
 );
 
@@ -377,9 +380,9 @@ t.test('a call to the engine does no work for the other open connections', async
   });
 
   // The server never answers this call, so its connection stays open.
-  engine.wait('a').catch(() => {});
+  engine.exits.wait('a').catch(() => {});
   await once(server, 'request');
-  await engine.kill('b');
+  await engine.containers.kill('b');
   t.equal(formatted, 0);
 });
 
@@ -388,7 +391,7 @@ t.test('long output that arrives late is marked, because Docker may drop its end
   const isMarked = async (bytes: number, lagMs: number): Promise<boolean> => {
     const frame = Buffer.alloc(8 + bytes);
     frame.writeUInt32BE(bytes, 4);
-    const docker = { attach: async () => Readable.from([frame]) };
+    const docker = { containers: { attach: async () => Readable.from([frame]) } };
     const [output, clock] = [new AttemptOutput(), new ManualClock()];
     const copier = new ContainerOutput(docker as never, output, clock);
 

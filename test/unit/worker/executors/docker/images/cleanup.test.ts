@@ -13,10 +13,12 @@ async function fillDisk(capacity: number) {
   // The worker has not pulled this image, so it must never remove it.
   const present = new Set(['foreign:1']);
   const docker = {
-    listImages: async () => [...present].map((Id) => ({ Id, RepoTags: [Id] })),
-    inspectImage: async (name: string) => ({ Id: [...present].find((id) => name.endsWith(id)) }),
-    listUsedImages: async () => [],
-    removeImage: async (id: string) => void present.delete(id),
+    images: {
+      list: async () => [...present].map((Id) => ({ Id, RepoTags: [Id] })),
+      inspect: async (name: string) => ({ Id: [...present].find((id) => name.endsWith(id)) }),
+      listUsed: async () => [],
+      remove: async (id: string) => void present.delete(id),
+    },
   } as unknown as DockerClient;
 
   const options = { imageRetentionMs: HOUR_MS, onChange() {}, clock, logger };

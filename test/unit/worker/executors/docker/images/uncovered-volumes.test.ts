@@ -7,7 +7,7 @@ t.test('every VOLUME is checked, although a status has room for only eight', asy
   const image = { Config: { Volumes: Object.fromEntries(paths.map((path) => [path, {}])) } };
   const check = (coveredPaths: string[]) =>
     refuseUncoveredVolumes(
-      { inspectImage: async () => image } as never,
+      { images: { inspect: async () => image } } as never,
       { run: { type: 'container', image: 'db' }, instance: { coveredPaths } } as never,
       'db',
     );

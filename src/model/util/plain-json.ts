@@ -15,7 +15,8 @@ export const isPlainJson = (value: unknown): boolean => isPlain(value, MAX_LEVEL
 function isPlain(value: unknown, levels: number): boolean {
   if (typeof value !== 'object') return isPlainPrimitive(value);
   if (value === null) return true;
-  if (levels === 0 || 'toJSON' in value) return false;
+  // JSON.stringify reads `toJSON`, so a Proxy can supply one that `in` would not find.
+  if (levels === 0 || (value as { toJSON?: unknown }).toJSON !== undefined) return false;
 
   if (Array.isArray(value)) {
     for (let index = 0; index < value.length; index++) {

@@ -22,7 +22,7 @@ jobs:
       image: node:26-bookworm
       options: --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: chown -R node . && runuser -u node -- make verify test
@@ -40,10 +40,10 @@ jobs:
       # The tests start their own Docker engine, whose storage cannot be on an overlay file system.
       options: --privileged --init --cgroupns=host --volume /tmp
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none

@@ -22,30 +22,30 @@ jobs:
       # The tests start their own Docker engine, whose storage cannot be on an overlay file system.
       options: --privileged --init --cgroupns=host --volume /tmp
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
           # The upgrade test builds the previous release from the history.
           fetch-depth: 0
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
       # The clone belongs to the runner's user, and the checks run as root.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       # The record of the previous nights tells the rotation where to continue.
-      - uses: actions/cache/restore@v4
+      - uses: actions/cache/restore@v6
         with:
           path: .out/checks.jsonl
           key: rotation-${{ matrix.shard }}-${{ github.run_id }}-${{ github.run_attempt }}
           restore-keys: rotation-${{ matrix.shard }}-
       - run: .ci/nightly TIER=rotation MINUTES=120 SHARD=${{ matrix.shard }}/6
-      - uses: actions/cache/save@v4
+      - uses: actions/cache/save@v6
         if: always()
         with:
           path: .out/checks.jsonl
           key: rotation-${{ matrix.shard }}-${{ github.run_id }}-${{ github.run_attempt }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: always()
         with:
           name: record-${{ matrix.shard }}-${{ github.run_attempt }}

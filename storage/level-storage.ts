@@ -168,11 +168,6 @@ type Owner = Pick<LevelStorageOptions, 'serverId' | 'isAlone'>;
 /** For an empty database that is opened only to take a lock. Its sizes do not matter. */
 const LOCK_HOLDER: Owner = { serverId: 1 as ServerId };
 
-// PERF: abstract-level 3.1.1 spreads these options into every operation of a batch. Unless they are
-// frozen, Node.js 20 gives each copy a hidden class of its own.
-const SYNCED = Object.freeze({ sync: true });
-const UNSYNCED = Object.freeze({ sync: false });
-
 const OPEN_OPTIONS = {
   keyEncoding: 'buffer',
   valueEncoding: 'buffer',
@@ -431,7 +426,7 @@ class LevelDevice implements Device {
     const countdownKey = this.compactor.takeCountdownKey();
     if (countdownKey !== null) operations.push({ type: 'del', key: countdownKey });
 
-    let written = this.#database.batch(operations, sync ? SYNCED : UNSYNCED);
+    let written = this.#database.batch(operations, { sync });
     if (deleted.length > 0)
       written = written.then(() => {
         for (const { key } of deleted) this.compactor.recordDeletion(key);

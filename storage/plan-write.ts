@@ -259,9 +259,6 @@ class LogModel {
     this.#baseHash = hash;
   }
 
-  /**
-   * PERF: a single object literal is 400 times as fast as a spread with four more fields (Node 20).
-   */
   plan(
     hardState: HardState,
     snapshot: SnapshotMeta | null,

@@ -90,8 +90,8 @@ export function unmask(masked: number): number {
 }
 
 /**
- * The tables for CRC-32C (Castagnoli), which zlib does not offer. PERF: they process eight bytes at
- * a time, at about 1 GB/s.
+ * The tables for CRC-32C (Castagnoli), because Node.js 26.0 lacks `zlib.crc32c`. PERF: they process
+ * eight bytes at a time, at about 1 GB/s.
  */
 const TABLES = createTables();
 

@@ -264,7 +264,7 @@ function headerBytes(value: Uint8Array): Uint8Array {
   return end < 0 ? value : value.subarray(0, end);
 }
 
-/** PERF: Buffer.from is five times as fast as TextEncoder for short texts (Node 20). */
+/** PERF: Buffer.from is about twice as fast as TextEncoder for short texts. */
 export const encodeRecord = (value: unknown): Uint8Array =>
   Buffer.from(String.fromCharCode(RECORD_VERSION) + JSON.stringify(value), 'utf8');
 

@@ -88,12 +88,8 @@ export function withOptions(spec: TaskSpec, changes: OptionChanges): TaskSpec {
 /** Copies a task's spec. Unlike the task, the copy never changes, and can be written as JSON. */
 export const specOf = (task: TaskSpec): TaskSpec => withOptions(task, {});
 
-/**
- * All options of a spec, side by side. PERF: on Node.js 20, adding fields to the copy that a leading
- * spread has made takes 25 times as long.
- */
-export const optionsOf = ({ options, own }: FullSpec): StoredOptions =>
-  Object.assign({}, options, own);
+/** All options of a spec, side by side. */
+export const optionsOf = ({ options, own }: FullSpec): StoredOptions => ({ ...options, ...own });
 
 /** A task has its input, labels and headers in memory if it was made from a spec that has them. */
 export type TaskFrom<Spec extends TaskSpec> = Spec extends FullSpec ? FullTask : Task;

@@ -58,8 +58,8 @@ export const peekReason = (signal: AbortSignal): unknown =>
  * undefined. We find that field by trying the function on a probe. If a runtime has no such field,
  * the answer is true.
  *
- * Node.js 24.16 fills in the field only once the derived signal has a listener. Until then, each
- * read of the derived signal reads `aborted` of the original, which our callers watch.
+ * Some releases, such as 26.2, fill in the field only once the derived signal has a listener. Until
+ * then, each read of the derived signal reads `aborted` of the original, which our callers watch.
  */
 function mayHaveDependents(signal: AbortSignal): boolean {
   const listFilled = (target: AbortSignal) =>

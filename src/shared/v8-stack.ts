@@ -3,13 +3,20 @@ import { isWorkerSource } from './package.ts';
 
 /** Captures `f (a.js:1:2)` in a line such as `    at async f (a.js:1:2)`. */
 const FRAME = /^ {4}at (?:async )?(.*?)(?: \{)?$/gm;
-/**
- * Files that are not the user's code. The alternatives match, in order: the runtime's own modules
- * and evaluated code, installed packages, and the bundles in a checkout of
- * Quorate itself.
- */
-const NOT_USER_FILE =
-  /^(?:node:|internal[\\/]|ext:|bun:|wasm:|eval at )|[\\/]node_modules[\\/]|\/dist\/(?:bin|lib)\/(?:quorate|handler-thread|[a-z-]+-[A-Z0-9]{8})\.c?js$/;
+/** Files that are not the user's code. */
+const NOT_USER_FILES = [
+  // The runtime's own modules, and evaluated code.
+  /^(?:node:|internal[\\/]|ext:|bun:|wasm:|eval at )/,
+  /[\\/]node_modules[\\/]/,
+  // Our threads have no files, so the build names them, as in `quorate/handler-thread.js`.
+  /^quorate\/[\w-]+\.js$/,
+  // Our command and chunks (build/chunk-names.ts), if they are not in node_modules.
+  /[\\/]dist[\\/]bin[\\/]quorate\.js$/,
+  /[\\/]dist[\\/]lib[\\/][\w-]+\.\d+\.\d+\.\d+\.cjs$/,
+];
+
+const isUserFile = (file: string): boolean =>
+  !isWorkerSource(file) && !NOT_USER_FILES.some((pattern) => pattern.test(file));
 
 /**
  * The frames in a stack of V8, innermost first. Other lines are ignored, and so is the brace with
@@ -32,6 +39,6 @@ function parseFrame(call: string): StackFrame {
     file,
     line: line === undefined ? null : Number(line),
     column: column === undefined ? null : Number(column),
-    isUser: position !== null && !NOT_USER_FILE.test(file) && !isWorkerSource(file),
+    isUser: position !== null && isUserFile(file),
   };
 }

@@ -3,9 +3,11 @@
  * call starts the agent, and each later call adds its handlers to the agent's worker. Each call
  * gets a share, and the agent stops when the last share is closed.
  */
+
 import { existsSync } from 'node:fs';
 import { MessageChannel } from 'node:worker_threads';
 import { createTrust } from '../client/access/trust.ts';
+import { replaceTemporal } from '../client/temporal.ts';
 import { createHttpTransport } from '../client/transport/http-call.ts';
 import { LocalTransport } from '../client/transport/local.ts';
 import { ConfigError } from '../manager/shared/config.ts';
@@ -94,7 +96,7 @@ export class EmbeddedAgent {
 
     this.running = new RunningAgent({
       manager: {
-        flags: { ...options.manager, dataDir, name, listen, initialCluster },
+        flags: { ...replaceTemporal(options.manager), dataDir, name, listen, initialCluster },
         token: options.token?.trim(),
         usesSocket: listen === undefined && initialCluster === undefined,
         logsDebug: false,
@@ -307,7 +309,15 @@ function listAddresses({ listen, initialCluster }: AgentOptions): unknown[] {
 function listFixedOptions({ manager = {}, worker = {} }: AgentOptions): unknown[] {
   const { labels, secrets, volumes, maxLogSize, capacity } = worker;
   const logs = [maxLogSize, worker.printTaskOutput];
-  return [manager, labels, secrets, volumes, ...logs, capacity?.cpuMillis, capacity?.memoryMiB];
+  return [
+    replaceTemporal(manager),
+    labels,
+    secrets,
+    volumes,
+    ...logs,
+    capacity?.cpuMillis,
+    capacity?.memoryMiB,
+  ];
 }
 
 /** Rejects with the reason of `signal` if it aborts before `promise` settles. */

@@ -37,6 +37,8 @@ export interface Agent<HandlerMap extends Handlers = Handlers> {
    * agent of this process uses `dataDir`, it stops only its own handlers and client. Idempotent.
    */
   readonly close: (options?: WorkerCloseOptions) => Promise<void>;
+  /** Calls `close` with its defaults at the end of a block with `await using`. */
+  readonly [Symbol.asyncDispose]: () => Promise<void>;
 }
 
 /**
@@ -77,6 +79,13 @@ export async function startAgent<HandlerMap extends Handlers = Handlers>(
     void agent.running.exited.then(() => client.close());
 
     let isClosed = false;
+    const closeAgent = async (closeOptions?: WorkerCloseOptions): Promise<void> => {
+      await close(closeOptions);
+      // The client closes last, because handlers may use it until they end.
+      await client.close();
+      isClosed = true;
+    };
+
     return {
       client,
       worker: agent.worker,
@@ -91,12 +100,8 @@ export async function startAgent<HandlerMap extends Handlers = Handlers>(
         });
       }),
       metrics: () => agent.running.metrics(),
-      async close(closeOptions) {
-        await close(closeOptions);
-        // The client closes last, because handlers may use it until they end.
-        await client.close();
-        isClosed = true;
-      },
+      close: closeAgent,
+      [Symbol.asyncDispose]: () => closeAgent(),
     };
   } catch (error) {
     await close();

@@ -1,6 +1,7 @@
 import { checkName, checkOptions, type OptionNames } from '../client/check-options.ts';
 import type { ClientMiddleware } from '../client/quorate-client.ts';
 import { DEFAULT_LIMITS, DEFAULT_TIMING } from '../manager/shared/config.ts';
+import type { TemporalDuration } from '../model/temporal.ts';
 import type { Handlers } from '../protocol/handlers.ts';
 import type { ExternalLogger, Logger } from '../shared/logger.ts';
 import type { WorkerOptions } from '../worker/options.ts';
@@ -24,11 +25,14 @@ export interface AgentOptions<HandlerMap extends Handlers = Handlers> {
   readonly token?: string | undefined;
   /**
    * Further flags of `quorate manager`, with names in camel case and values as text: `{
-   * backupEvery: '1h', backupTo: '/backups' }`. TLS and tokens cannot be turned off. The flags for
+   * backupEvery: '1h', backupTo: '/backups' }`. A duration may be a `Temporal.Duration`.
+   * TLS and tokens cannot be turned off. The flags for
    * backups and retention are stored in `dataDir`, so they also apply to agents that omit them,
    * until an agent sets them to `false`.
    */
-  readonly manager?: { readonly [flag: string]: string | readonly string[] | boolean | undefined };
+  readonly manager?: {
+    readonly [flag: string]: string | readonly string[] | boolean | TemporalDuration | undefined;
+  };
   /** Further options of its `Worker`. */
   readonly worker?: Pick<WorkerOptions, (typeof WORKER_OPTIONS)[number]>;
   /** The middleware of `client`. */

@@ -1,3 +1,4 @@
+import type { Duration } from '../model/text/durations.ts';
 import { type ErrorCode, fromProblem, QuorateError } from '../protocol/errors.ts';
 import type { RequestInput, ResponseOf } from '../protocol/http.ts';
 import type { RouteName } from '../protocol/routes.ts';
@@ -9,6 +10,7 @@ import { createList, type List } from './list.ts';
 import { Managers } from './managers/find-leader.ts';
 import { mapTasks } from './short-forms.ts';
 import { withPayload } from './tasks/payloads.ts';
+import { replaceTemporal } from './temporal.ts';
 import {
   execute,
   type OperationResult,
@@ -24,12 +26,12 @@ export interface ClientOptions {
    */
   readonly managers: string | readonly string[];
   /** The limit for one operation with all its retries: `'30s'` (the default), or milliseconds. */
-  readonly requestTimeout?: number | string;
+  readonly requestTimeout?: Duration;
   /**
    * The limit for one try at one manager: `'5s'` (the default), or milliseconds. While the
    * cluster is overloaded, a submit gets twice this time.
    */
-  readonly tryTimeout?: number | string;
+  readonly tryTimeout?: Duration;
   /** The transport. close() does not close it. */
   readonly transport: UnaryTransport;
   /** @internal The source of time and timers, for tests. Default: the system's. */
@@ -80,7 +82,7 @@ export class Caller {
   }
 
   /** The time limits of a call whose response the manager may hold for `wait`. */
-  limitsFor(wait: number | string | undefined = 0): RetryLimits {
+  limitsFor(wait: Duration | undefined = 0): RetryLimits {
     const waitMs = parseDurationOption('wait', wait ?? 0);
     return { timeoutMs: this.timeoutMs + waitMs, attemptMs: this.#attemptMs + waitMs };
   }
@@ -95,7 +97,8 @@ export class Caller {
     const body = ROUTES_WITH_TASKS.includes(name)
       ? mapTasks(given, (task) => withPayload(task))
       : given;
-    return execute(this.context, name, { params, query, body } as RequestInput<Name>, limits);
+    const request = replaceTemporal({ params, query, body }) as RequestInput<Name>;
+    return execute(this.context, name, request, limits);
   }
 
   /** Like `execute`, but throws a rejection as QuorateError. */

@@ -6,6 +6,7 @@
 
 import { findSingleWriterMount } from '../model/service.ts';
 import type { TaskTemplate } from '../model/task.ts';
+import type { Duration } from '../model/text/durations.ts';
 import { shell } from '../model/text/shell.ts';
 import { QuorateError } from '../protocol/errors.ts';
 import type { NodeView } from '../protocol/schemas/nodes.ts';
@@ -18,7 +19,7 @@ export interface DrainOptions {
    * After this time (`'10m'`, or milliseconds), remaining tasks are stopped and run elsewhere. If
    * the node is already draining, the earlier of the two deadlines holds.
    */
-  readonly deadline?: number | string | undefined;
+  readonly deadline?: Duration | undefined;
   /** Resolves only when the node has no tasks. */
   readonly wait?: boolean | undefined;
   /** With `wait`: called whenever the number of remaining tasks has changed. */

@@ -1,10 +1,13 @@
-import { parseDurationMs } from '../model/text/durations.ts';
+import { type Duration, explainDuration, readDurationMs } from '../model/text/durations.ts';
 import { QuorateError } from '../protocol/errors.ts';
 
 /** Converts an option such as `'30s'` or 30000 to milliseconds. Throws `invalidRequest`. */
-export function parseDurationOption(option: string, value: number | string): number {
-  const ms = typeof value === 'string' ? parseDurationMs(value) : value;
-  if (typeof ms === 'number' && ms >= 0) return ms;
-  const detail = `${option}: expected a duration such as '30s', or milliseconds, got '${value}'`;
-  throw new QuorateError('invalidRequest', detail);
+export function parseDurationOption(option: string, value: Duration): number {
+  const ms = readDurationMs(value);
+  if (ms >= 0) return ms;
+  throw new QuorateError('invalidRequest', `${option}: ${explainDuration(value)}`);
 }
+
+/** Like `parseDurationOption`, but a negative delay, whose end has passed already, counts as 0. */
+export const parseDelayOption = (option: string, value: Duration): number =>
+  readDurationMs(value) < 0 ? 0 : parseDurationOption(option, value);

@@ -1,6 +1,7 @@
 /* The types of requests. A client that knows the handlers accepts only their names and inputs. */
 
 import type { TimeOption } from '../model/task.ts';
+import type { TemporalTime } from '../model/temporal.ts';
 import type { Handlers, InputOf, NameOf } from '../protocol/handlers.ts';
 import type { ScheduleBody, ScheduledTask } from '../protocol/schemas/schedules.ts';
 import type { Manifest, ServiceDefinition } from '../protocol/schemas/services.ts';
@@ -34,10 +35,10 @@ export type AnyWork =
   | { readonly name: string; readonly input?: unknown; readonly run?: never }
   | RunField<readonly string[] | TaskRequest['run']>;
 
-/** Allows a Date for each point in time. */
+/** Allows a Date, a Temporal.ZonedDateTime or a Temporal.Instant for each point in time. */
 export type WithDates<Options> = {
-  [Name in keyof Options]: Name extends TimeOption | 'at' | 'since' | 'until'
-    ? Options[Name] | Date
+  [Name in keyof Options]: Name extends TimeOption | 'at' | 'since' | 'until' | 'expiresAt'
+    ? Options[Name] | Date | TemporalTime
     : Options[Name];
 };
 

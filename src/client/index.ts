@@ -3,6 +3,7 @@ export type { Alert, AlertCode } from '../model/alert.ts';
 export type { Retention, StoreCredentials, StoredBackup } from '../model/backups/store.ts';
 export type { EventAction, EventKind, EventType } from '../model/event-types.ts';
 export type { ErrorGroup, FailureCount } from '../model/tasks/error-groups.ts';
+export type { Duration } from '../model/text/durations.ts';
 export type {
   BackupStoreResponse,
   BackupStoreView,

@@ -1,5 +1,6 @@
 import { types } from 'node:util';
 import { v7 } from 'uuid';
+import type { Duration } from '../model/text/durations.ts';
 import { parsePayload, stringifyPayload, toBigInt } from '../model/util/json-numbers.ts';
 import { QuorateError } from '../protocol/errors.ts';
 import {
@@ -83,7 +84,7 @@ export interface RunOptions extends Omit<WaitOptions, 'timeout'> {
    * How long to wait for the result after the submit: `'30s'`, or milliseconds. The task continues
    * when this time has passed. Default: no limit.
    */
-  readonly waitTimeout?: number | string | undefined;
+  readonly waitTimeout?: Duration | undefined;
 }
 
 /** What happens to a task after it has passed the middleware and the checks. */
@@ -369,6 +370,11 @@ export class QuorateClient<
   override async close(): Promise<void> {
     await super.close();
     await this.#ownTransport?.close();
+  }
+
+  /** Calls `close` at the end of a block with `await using`. */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
   }
 
   #submitInGroupOrder(given: RequestOf<AnyWork>, awaitsResult = false): Promise<SubmitResult> {

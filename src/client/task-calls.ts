@@ -22,6 +22,7 @@ import { TaskReader } from './tasks/read.ts';
 import { getSuccessor } from './tasks/shared-task.ts';
 import { SubmitBatcher } from './tasks/submit-batcher.ts';
 import { type GetTaskOptions, TaskWaiter, type WaitOptions } from './tasks/wait.ts';
+import { replaceTemporal } from './temporal.ts';
 import { toQuery } from './transport/request.ts';
 
 /** Selects tasks, which must match all given fields. `serviceId` and `undo` are a preview. */
@@ -359,7 +360,7 @@ export class TaskCalls<Name extends string, Work extends AnyWork> {
 
     let prepared: TaskRequest;
     try {
-      prepared = withPayload(expandTask(task), this.#batcher.compression);
+      prepared = replaceTemporal(withPayload(expandTask(task), this.#batcher.compression));
     } catch (error) {
       settle(toRefusedResult(task.id, error));
       return;

@@ -1,3 +1,4 @@
+import type { Duration } from '../model/text/durations.ts';
 import { fromProblem } from '../protocol/errors.ts';
 import type { QueryOf, ResponseOf } from '../protocol/http.ts';
 import type {
@@ -22,6 +23,7 @@ import {
   toRetryChoices,
 } from './tasks/named-retries.ts';
 import { rerun, TASK_ID_LENGTH } from './tasks/rerun.ts';
+import { toEpochMs } from './temporal.ts';
 import { toQuery } from './transport/request.ts';
 
 /** The part of `Client` that changes existing tasks, one at a time or by a filter. */
@@ -315,7 +317,7 @@ export class TaskChanges<Name extends string, Work extends AnyWork> extends Task
    * less than a second but not 0.
    */
   async purgeTasks(
-    olderThan: number | string,
+    olderThan: Duration,
     filter: PurgeFilter = {},
   ): Promise<ResponseOf<'purgeTasks'>> {
     requireFields('purgeTasks', 'the filter', filter);
@@ -328,5 +330,5 @@ export class TaskChanges<Name extends string, Work extends AnyWork> extends Task
 function isUpdateApplied(task: TaskView, update: WithDates<TaskUpdate>): boolean {
   const { priority = task.priority, runAt = 'now' } = update;
   if (priority !== task.priority) return false;
-  return runAt === 'now' || new Date(runAt).getTime() <= task.runAt;
+  return runAt === 'now' || new Date(toEpochMs(runAt)).getTime() <= task.runAt;
 }

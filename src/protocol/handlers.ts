@@ -4,7 +4,9 @@
  * gets, the types of its input and result, and the check of its input against a schema.
  */
 
-import type { TaskState } from '../model/task.ts';
+import type { TaskState, TimeOption } from '../model/task.ts';
+import type { TemporalTime } from '../model/temporal.ts';
+import type { Duration } from '../model/text/durations.ts';
 import { shareAcrossCopies } from '../model/util/instanceof.ts';
 import type { TaskRequest } from './schemas/tasks.ts';
 
@@ -109,10 +111,12 @@ export interface CheckpointOptions {
 export type ErrorClass = abstract new (...args: never[]) => Error;
 
 /** A child for `runChildren`: a handler, its input, and the options of a task. */
-export type ChildTask = Omit<TaskRequest, 'id' | 'run' | 'dependsOn' | 'array' | 'failFast'> & {
-  readonly name: string;
-  readonly input?: unknown;
+export type ChildTask = { readonly name: string; readonly input?: unknown } & {
+  [Name in keyof ChildOptions]:
+    | ChildOptions[Name]
+    | (Name extends TimeOption ? DateLike | TemporalTime : never);
 };
+type ChildOptions = Omit<TaskRequest, 'id' | 'run' | 'dependsOn' | 'array' | 'failFast'>;
 
 /**
  * The options of `runChildren`.
@@ -242,7 +246,7 @@ export interface HandlerContext {
    * Waits for a duration such as `'3d'`, or a number of milliseconds. A waiting task does not
    * occupy a slot, unless one of its steps is running.
    */
-  readonly sleep: (name: string, duration: number | string) => Promise<void>;
+  readonly sleep: (name: string, duration: Duration) => Promise<void>;
   /**
    * Waits for the oldest unused signal with this name, and returns the signal's value. After
    * `timeout`, it throws an error with the code `signalTimeout`.
@@ -252,7 +256,7 @@ export interface HandlerContext {
    */
   readonly waitForSignal: <Value = unknown>(
     name: string,
-    options?: { readonly timeout?: number | string; readonly concurrent?: boolean },
+    options?: { readonly timeout?: Duration; readonly concurrent?: boolean },
   ) => Promise<Value>;
   /**
    * Starts child tasks, waits until all of them have ended, and returns their values in order.

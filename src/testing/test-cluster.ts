@@ -8,8 +8,11 @@
 import { checkOptions } from '../client/check-options.ts';
 import { parseDurationOption } from '../client/duration.ts';
 import { QuorateClient, type QuorateClientOptions } from '../client/quorate-client.ts';
+import { toEpochMs } from '../client/temporal.ts';
 import { nodeId, session } from '../model/ids.ts';
 import { NO_RESULT } from '../model/task.ts';
+import type { TemporalTime } from '../model/temporal.ts';
+import type { Duration } from '../model/text/durations.ts';
 import { getOrCreate } from '../model/util/multimap.ts';
 import { QuorateError } from '../protocol/errors.ts';
 import type {
@@ -37,12 +40,12 @@ export interface TestClusterOptions<HandlerMap extends Handlers = Handlers> {
   /** Starts a worker with these handlers, and gives `client` their types. */
   readonly handlers?: HandlerMap;
   /** The date at which the cluster's clock begins. Default: the current one. */
-  readonly now?: Date | number | string;
+  readonly now?: Date | TemporalTime | number | string;
   /**
    * How long, in real time, `advance` waits for a running handler before the clock moves on without
    * it. Default: `'1s'`.
    */
-  readonly handlerWait?: number | string;
+  readonly handlerWait?: Duration;
   /** Receives the logs of the manager and the workers. Default: none. */
   readonly logger?: Logger | ExternalLogger;
 }
@@ -74,7 +77,7 @@ export async function createTestCluster<HandlerMap extends Handlers = Handlers>(
   });
   const { handlers, now = systemClock.wallMs(), handlerWait = '1s' } = options;
   const handlerWaitMs = parseDurationOption('handlerWait', handlerWait);
-  const date = new Date(now).getTime();
+  const date = new Date(toEpochMs(now)).getTime();
   if (!(date >= 0)) throw new QuorateError('invalidRequest', `now: expected a date, got ${now}`);
 
   const clock = new VirtualClock(date);
@@ -201,7 +204,7 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
    * Moves the clock by `'1d'` or milliseconds, and runs everything that comes due on the way, in
    * order: delays, backoffs, schedules, timeouts. `advance(0)` runs what is due already.
    */
-  async advance(duration: number | string): Promise<void> {
+  async advance(duration: Duration): Promise<void> {
     const clock = this.#clock;
     const end = clock.nowMs() + Math.ceil(parseDurationOption('duration', duration));
     if (!Number.isFinite(end)) throw new QuorateError('invalidRequest', 'duration: must be finite');
@@ -219,7 +222,7 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
    * Use this in a handler that should take some time. It resolves when `advance` has moved the
    * clock by this duration.
    */
-  async sleep(duration: number | string): Promise<void> {
+  async sleep(duration: Duration): Promise<void> {
     const ms = parseDurationOption('duration', duration);
     await this.#track('sleeps', () => sleep(this.#clock, ms));
   }
@@ -283,6 +286,11 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
   close(): Promise<void> {
     this.#closing ??= this.#shutDown();
     return this.#closing;
+  }
+
+  /** Calls `close` at the end of a block with `await using`. */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
   }
 
   async #shutDown(): Promise<void> {

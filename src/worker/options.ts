@@ -2,7 +2,8 @@ import { isIP, isIPv6 } from 'node:net';
 import { checkOptions } from '../client/check-options.ts';
 import type { NodeUsage } from '../model/nodes/usage.ts';
 import type { Resources } from '../model/task.ts';
-import { parseDurationMs } from '../model/text/durations.ts';
+import type { Duration } from '../model/text/durations.ts';
+import { explainDuration, readDurationMs } from '../model/text/durations.ts';
 import type { Handlers } from '../protocol/handlers.ts';
 import type { Clock } from '../shared/clock.ts';
 import type { Endpoint } from '../shared/endpoint.ts';
@@ -77,7 +78,7 @@ export interface WorkerOptions {
    * tasks will run elsewhere. If the task has a timeout, its timeout and grace period apply
    * instead. Give milliseconds or a string. Default: `'5m'`.
    */
-  readonly maxBlock?: number | string;
+  readonly maxBlock?: Duration;
   /**
    * Whether the worker accepts up to 16 tasks beyond its slots while its handlers are quick, so
    * that a slot does not idle between two tasks. A prefetched task that has not started within 100
@@ -190,7 +191,7 @@ export interface WorkerOptions {
    * unfinished task or schedule needs it. At most a minute on a nearly full disk. Default: `1h`.
    * @beta This is a preview, which is less proven than the rest of Quorate.
    */
-  readonly imageRetention?: number | string;
+  readonly imageRetention?: Duration;
   /** @internal For tests: replaces the measurement of the machine. */
   readonly measureUsage?: () => NodeUsage;
   /** @internal For tests: replaces the identity under `dataDir`. */
@@ -321,16 +322,16 @@ export function checkWorkerOptions(options: WorkerOptions): void {
   checkOptions('Worker capacity', capacity, { slots: true, cpuMillis: true, memoryMiB: true });
 }
 
-/** Each duration is a number of milliseconds, or a string such as `'30s'`. */
+/** The options of `close`. */
 export interface WorkerCloseOptions {
   /**
    * How long running tasks may continue before they are stopped. Unless it is 0, instances of
    * services then wait up to their `healthyDeadline` for replacements that are starting. Default:
    * 10 s.
    */
-  readonly timeout?: number | string;
+  readonly timeout?: Duration;
   /** An upper limit on each task's own `stopTimeout`. Default: none. */
-  readonly stopTimeout?: number | string;
+  readonly stopTimeout?: Duration;
   /**
    * Leaves the containers of services running, for the next worker with the same `dataDir` to
    * adopt. Default: false.
@@ -347,10 +348,10 @@ export interface WorkerCloseOptions {
 }
 
 /** Returns milliseconds. Throws a RangeError that names the option if the value is invalid. */
-export function parseDurationOption(name: string, value: number | string): number {
-  const ms = typeof value === 'number' ? value : parseDurationMs(value);
+export function parseDurationOption(name: string, value: Duration): number {
+  const ms = readDurationMs(value);
   if (ms >= 0) return ms;
-  throw new RangeError(`${name}: expected milliseconds or a duration such as '30s', got ${value}`);
+  throw new RangeError(`${name}: ${explainDuration(value)}`);
 }
 
 /** The default `timeout` of `close`, also after a signal. */

@@ -143,6 +143,11 @@ export class Worker {
     return this.#lifecycle.close(options);
   }
 
+  /** Calls `close` with its defaults at the end of a block with `await using`. */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
   /** A copy of the worker's current counters. */
   get stats(): WorkerStats {
     const { attempts, session } = this.#parts;

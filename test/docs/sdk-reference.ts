@@ -24,7 +24,7 @@ const ENTRIES = ['client', 'worker', 'agent', 'opentelemetry', 'testing'];
 const INTRODUCTION = [
   '# SDK reference',
   'Every class, function and option of the package, from its type declarations. The types that calls return are listed under [Results](#results), and your editor shows all other types. The methods that administer a cluster, such as those of `client.tokens`, only have a summary here, so read their details and errors in your editor. [handlers.md](../guides/handlers.md), [sdk.md](../guides/sdk.md) and [testing.md](../guides/testing.md) explain how to use them. `quorate-cluster` exports everything of `quorate-cluster/client` and `quorate-cluster/worker`. `quorate-cluster/raft` has [its own page](../../raft/README.md).',
-  "`ResponseOf<'pause'>` and `QueryOf<'pause'>` are the response and the query of that operation in [openapi.json](../openapi.json). `WithDates` allows a `Date` for each point in time. [tasks.md](../guides/tasks.md) explains the options of a task, [queues.md](../guides/queues.md) those of a queue, and [schedules.md](../guides/schedules.md) those of a schedule.",
+  "`ResponseOf<'pause'>` and `QueryOf<'pause'>` are the response and the query of that operation in [openapi.json](../openapi.json). A `Duration` is milliseconds, a text such as `'90s'` or a `Temporal.Duration`, and a `TemporalTime` is a `Temporal.ZonedDateTime` or `Temporal.Instant`. `WithDates` allows a `Date` or a `TemporalTime` for each point in time. [tasks.md](../guides/tasks.md) explains the options of a task, [queues.md](../guides/queues.md) those of a queue, and [schedules.md](../guides/schedules.md) those of a schedule.",
 ];
 
 const RESULTS_INTRODUCTION =
@@ -297,8 +297,12 @@ function spellOutObject(checker: Checker, type: Type): string | null {
   const object = variants.find((variant) => variant.isIntersectionType());
   if (object === undefined) return null;
 
+  // A required field is in both types, which the compiler prints as `(Duration) & Duration`.
   const print = (each: Type): string =>
-    checker.typeToString(each, undefined, WHOLE_TYPE).replace(/ \| undefined\b/, '');
+    checker
+      .typeToString(each, undefined, WHOLE_TYPE)
+      .replace(/ \| undefined\b/, '')
+      .replace(/^\((\w+)\) & \1$/, '$1');
   const fields = checker.getPropertiesOfType(object).map((field) => {
     const mark = field.flags & SymbolFlags.Optional ? '?' : '';
     return `${field.name}${mark}: ${print(checker.getTypeOfSymbol(field) as Type)}`;

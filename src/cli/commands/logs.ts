@@ -1,9 +1,11 @@
 /** `quorate logs` prints the output of a task. `run` and `services logs` reuse parts of it. */
+
 import { isUtf8 } from 'node:buffer';
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.ts';
 import { MAX_SPLIT_CHARACTER_BYTES } from '../../client/tasks/held-tail.ts';
 import type { LogChunk, LogOptions } from '../../client/tasks/logs.ts';
+import { toEpochMs } from '../../client/temporal.ts';
 import { pluralize } from '../../model/text/counts.ts';
 import { shell } from '../../model/text/shell.ts';
 import { EXIT, ExitError, UsageError } from '../../terminal/exit.ts';
@@ -131,7 +133,7 @@ async function showLog(
     ? shell`; 'quorate logs --stream ${taskId}' shows the chunks that it has emitted`
     : '';
   if (times.since !== undefined) {
-    const since = new Date(times.since).toISOString();
+    const since = new Date(toEpochMs(times.since)).toISOString();
     printNotice(`${taskId} has written nothing since ${since} (${state})${streamAdvice}`);
   } else if (streamAdvice !== '') {
     printNotice(`${taskId} has no output (${state})${streamAdvice}`);

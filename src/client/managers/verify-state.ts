@@ -1,3 +1,4 @@
+import type { Duration } from '../../model/text/durations.ts';
 import { QuorateError } from '../../protocol/errors.ts';
 import type { Verification } from '../../protocol/schemas/managers.ts';
 import { type Clock, sleep } from '../../shared/clock.ts';
@@ -6,7 +7,7 @@ import { parseDurationOption } from '../duration.ts';
 /** The options of `verify`. */
 export interface VerifyOptions {
   /** How long to wait for the digests: `'10m'` (the default), or milliseconds. */
-  readonly wait?: number | string;
+  readonly wait?: Duration;
 }
 
 interface VerifyCalls {

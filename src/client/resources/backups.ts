@@ -1,5 +1,6 @@
 import { requirePermanent } from '../../backups/credentials.ts';
 import type { Retention, StoreCredentials, StoredBackup } from '../../model/backups/store.ts';
+import type { Duration } from '../../model/text/durations.ts';
 import type {
   BackupStoreResponse,
   SetBackupStoreResult,
@@ -20,7 +21,7 @@ export interface BackupStoreOptions {
   /** Default: `us-east-1`. */
   readonly region?: string;
   /** How often a backup is made: a duration such as `'15m'` (the default), or milliseconds. */
-  readonly every?: number | string;
+  readonly every?: Duration;
   /** How many backups are kept. Default: `{ last: 12, hourly: 48, daily: 30 }`. */
   readonly keep?: Partial<Retention>;
   /** A permanent access key. If you omit it, the cluster keeps the credentials that it has. */

@@ -1,3 +1,4 @@
+import type { Duration } from '../../model/text/durations.ts';
 import type {
   ChannelDefinition,
   ChannelView,
@@ -55,7 +56,7 @@ export class ChannelsApi {
    * and at most 30 days. Heartbeats go on. The call replaces an earlier mute, and 0 ends the mute.
    * `mutedUntil` is in milliseconds since 1970.
    */
-  mute(duration: number | string): Promise<{ mutedUntil: number | null }> {
+  mute(duration: Duration): Promise<{ mutedUntil: number | null }> {
     return this.#caller.request('muteChannels', { body: { duration } });
   }
 

@@ -5,6 +5,7 @@ import { SECRET_LENGTH } from '../../protocol/token.ts';
 import { randomString, systemRandom } from '../../shared/random.ts';
 import { type Caller, checkFinite, isRejectedRepeat } from '../caller.ts';
 import { requireFields, requireValues } from '../check-options.ts';
+import type { WithDates } from '../handler-types.ts';
 import type { List } from '../list.ts';
 import { toQuery } from '../transport/request.ts';
 
@@ -36,18 +37,18 @@ export class TokensApi {
    * @throws QuorateError invalidRequest, also if a limit such as `queues` or `ttl` is present but
    * undefined; nameConflict.
    */
-  async create(request: CreateTokenBody): Promise<CreatedToken> {
+  async create(request: WithDates<CreateTokenBody>): Promise<CreatedToken> {
     requireFields('tokens.create', 'the request', request);
     requireValues('tokens.create', request, ['queues', 'labels']);
     requireValues('tokens.create: labels', request.labels ?? {});
     const hasLifetime = request.ttl !== undefined || request.expiresAt !== undefined;
     if (!hasLifetime) requireValues('tokens.create', request, ['ttl', 'expiresAt']);
     // An `expiresAt` of NaN, or an invalid Date, would be sent as null, which means never.
-    checkFinite(toQuery(request));
+    const body = checkFinite(toQuery<CreateTokenBody>(request));
 
     // The secret must not come from the client's own source of randomness, which may be seeded.
     return this.#caller.request('createToken', {
-      body: { ...request, secret: request.secret ?? randomString(systemRandom, SECRET_LENGTH) },
+      body: { ...body, secret: request.secret ?? randomString(systemRandom, SECRET_LENGTH) },
     });
   }
 

@@ -3,6 +3,7 @@
  * never affects the deployment itself.
  */
 
+import type { Duration } from '../../model/text/durations.ts';
 import { shareAcrossCopies } from '../../model/util/instanceof.ts';
 import { QuorateError } from '../../protocol/errors.ts';
 import type { DeploymentView } from '../../protocol/schemas/deployments.ts';
@@ -18,7 +19,7 @@ export interface DeploymentOptions {
   /** The number of the deployment, as `apply` returned it. Default: the latest deployment. */
   readonly deployment?: number | undefined;
   /** How long to wait (`'10m'`, or milliseconds). Default: no limit. */
-  readonly timeout?: number | string | undefined;
+  readonly timeout?: Duration | undefined;
   /** When the signal aborts, the wait rejects with its reason. The deployment continues. */
   readonly signal?: AbortSignal | undefined;
   /** Called with each state that was read. If it returns a promise, the next read waits for it. */

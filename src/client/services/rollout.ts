@@ -6,6 +6,7 @@
  */
 
 import { isPreflightId } from '../../model/tasks/kind.ts';
+import type { Duration } from '../../model/text/durations.ts';
 import { shell } from '../../model/text/shell.ts';
 import { shareAcrossCopies } from '../../model/util/instanceof.ts';
 import { QuorateError } from '../../protocol/errors.ts';
@@ -21,7 +22,7 @@ export interface RolloutOptions {
   /** The version to wait for, as `apply` returned it. Default: that of the latest rollout. */
   readonly version?: number | undefined;
   /** How long to wait (`'10m'`, or milliseconds). Default: no limit. */
-  readonly timeout?: number | string | undefined;
+  readonly timeout?: Duration | undefined;
   /** When the signal aborts, the wait rejects with its reason. The rollout continues. */
   readonly signal?: AbortSignal | undefined;
   /** Called with each state that was read. */

@@ -1,8 +1,10 @@
+import type { TemporalTime } from '../../model/temporal.ts';
 import { QuorateError } from '../../protocol/errors.ts';
 import type { QueryOf } from '../../protocol/http.ts';
 import { MAX_PAGE_BYTES, PAGE_BYTES } from '../../protocol/log-frames.ts';
 import type { LogOffset, LogPage } from '../../protocol/schemas/logs.ts';
 import { type Clock, sleep } from '../../shared/clock.ts';
+import { toEpochMs } from '../temporal.ts';
 import type { RetryLimits } from '../transport/retry.ts';
 import { HeldTail } from './held-tail.ts';
 import type { Followers } from './log-polls.ts';
@@ -31,7 +33,7 @@ export interface LogOptions {
    * 1970. Without `after` and `last`, all attempts are searched. Output without recorded times is
    * left out only if its attempt ended earlier.
    */
-  readonly since?: Date | number;
+  readonly since?: Date | TemporalTime | number;
   /** Give each chunk its `time`. Lines with different times then come in different chunks. */
   readonly timestamps?: boolean;
   /** When the signal aborts, the iteration throws its reason. */
@@ -92,8 +94,8 @@ function chooseNextBytes({ epoch, from, next }: LogPage, tookMs: number): number
   return bytes > PAGE_BYTES ? Math.min(bytes, MAX_PAGE_BYTES) : undefined;
 }
 
-function toMilliseconds(since: Date | number): number {
-  const ms = since instanceof Date ? since.getTime() : since;
+function toMilliseconds(since: Date | TemporalTime | number): number {
+  const ms = toEpochMs(since);
   if (Number.isFinite(ms)) return Math.max(0, Math.ceil(ms));
   throw new QuorateError(
     'invalidRequest',

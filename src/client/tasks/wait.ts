@@ -1,6 +1,7 @@
 import { setMaxListeners } from 'node:events';
 import { isId } from '../../model/ids.ts';
 import type { Progress } from '../../model/task.ts';
+import type { Duration } from '../../model/text/durations.ts';
 import { shareAcrossCopies } from '../../model/util/instanceof.ts';
 import { type ErrorCode, QuorateError } from '../../protocol/errors.ts';
 import type { TaskView } from '../../protocol/schemas/tasks.ts';
@@ -16,7 +17,7 @@ import { POLL_MS, type WaitOutcome, WaitSet } from './wait-set.ts';
 /** The options of `getTask` and `workflows.get`. */
 export interface GetTaskOptions {
   /** How long to wait for the task to finish: `'10s'`, or milliseconds. At most a minute. */
-  readonly wait?: number | string;
+  readonly wait?: Duration;
   /**
    * `linearizable` (the default) sees every committed change. `stale` also works without a leader,
    * and may be behind.
@@ -29,7 +30,7 @@ export interface WaitOptions {
   /** When the signal aborts, the wait rejects with its reason. */
   readonly signal?: AbortSignal | undefined;
   /** `'30s'`, or milliseconds. Default: no limit. */
-  readonly timeout?: number | string;
+  readonly timeout?: Duration;
   /**
    * Called when the task's progress changes. If updates follow each other quickly, you may only
    * receive the latest.

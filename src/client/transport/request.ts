@@ -1,10 +1,10 @@
-import { types } from 'node:util';
 import { stringifyJson } from '../../model/util/json-numbers.ts';
 import type { Problem } from '../../protocol/errors.ts';
 import type { RequestInput } from '../../protocol/http.ts';
 import type { Route } from '../../protocol/routes/route.ts';
 import { type RouteName, routes } from '../../protocol/routes.ts';
 import type { WithDates } from '../handler-types.ts';
+import { toEpochMs } from '../temporal.ts';
 import { errorMessage, rejected } from './response.ts';
 
 /** An encoded HTTP request. */
@@ -44,10 +44,10 @@ export function encodeRequest<Name extends RouteName>(
   }
 }
 
-/** Replaces each Date of a filter with its milliseconds. */
+/** Replaces each point in time of a filter with its milliseconds. */
 export const toQuery = <Query extends object>(filter: WithDates<NoInfer<Query>>): Query =>
   Object.fromEntries(
-    Object.entries(filter).map(([name, value]) => [name, types.isDate(value) ? +value : value]),
+    Object.entries(filter).map(([name, value]) => [name, toEpochMs(value)]),
   ) as Query;
 
 /** The encoded path and query of a call. */

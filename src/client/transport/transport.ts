@@ -1,5 +1,6 @@
 import { type ClientRequest, request as httpRequest, type IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
+import type { Duration } from '../../model/text/durations.ts';
 import { type NumberParser, toBigInt } from '../../model/util/json-numbers.ts';
 import type { EventLine } from '../../protocol/events.ts';
 import type { QueryOf, RequestInput } from '../../protocol/http.ts';
@@ -48,7 +49,7 @@ export interface HttpTransportOptions {
    */
   readonly maxPollConnections?: number;
   /** Such as `'2s'`, or milliseconds. Default: 2 s after the lookup of the host name, and then 9 s for the TLS handshake. */
-  readonly connectTimeout?: number | string;
+  readonly connectTimeout?: Duration;
   /** A call with a larger response fails. Default: 256 MiB. */
   readonly maxResponseBytes?: number;
   /** A stream ends at a longer line. Default: 64 MiB. */

@@ -16,7 +16,7 @@ import {
 import { ROWS_BY_RUN_TYPE } from '../../model/options/run.ts';
 import { REQUEST_ROWS } from '../../model/options/task.ts';
 import { TASK_OPTIONS } from '../../model/task.ts';
-import { toMilliseconds } from '../../model/text/durations.ts';
+import { type Duration, toMilliseconds } from '../../model/text/durations.ts';
 import { toVolumeVariable } from '../../model/volume.ts';
 import { fieldError, QuorateError } from '../../protocol/errors.ts';
 import { type DurationField, REQUEST_DURATIONS } from '../../protocol/schemas/common.ts';
@@ -120,7 +120,7 @@ export function parseOptions<Table extends Rows>(
 }
 
 /** Returns milliseconds. Throws QuorateError `invalidRequest`. */
-export function requireDuration(field: DurationField, value: number | string = 0): number {
+export function requireDuration(field: DurationField, value: Duration = 0): number {
   const problem = REQUEST_DURATIONS[field].check?.(value, timeMs);
   if (problem) throw fieldError([field], problem.reason, '');
   return toMilliseconds(value);

@@ -6,7 +6,7 @@
 
 import { ID_PATTERN } from '../ids.ts';
 import { PREVIEW } from '../stability.ts';
-import { formatExactDuration, toMilliseconds } from '../text/durations.ts';
+import { type Duration, formatExactDuration, toMilliseconds } from '../text/durations.ts';
 import type { ClusterTime } from '../time.ts';
 import {
   documentRow,
@@ -81,7 +81,7 @@ export function duration(bounds: {
   readonly allowsNegative?: boolean;
   /** Accepts 0 although `min` is higher. */
   readonly allowsZero?: boolean;
-}): ValueType<number | string, number> {
+}): ValueType<Duration, number> {
   const { min = '0', max, allowsNegative, allowsZero } = bounds;
   const [minMs, maxMs] = [toMilliseconds(min), toMilliseconds(max)];
   const span = `from ${min} to ${max}${allowsZero ? ', or 0' : ''}`;
@@ -101,7 +101,7 @@ export function duration(bounds: {
 
       const advice = `give milliseconds, or a text like 90s, 10m or 1h30m; ${range}`;
       if (Number.isNaN(ms)) return invalid(value, `a valid duration: ${advice}`);
-      const given = typeof value === 'string' ? value : formatExactDuration(value);
+      const given = typeof value === 'number' ? formatExactDuration(value) : value;
       const mayMeanSeconds = allowsZero && typeof value === 'number' && ms > 0 && ms < minMs;
       const hint = mayMeanSeconds ? `. If you mean seconds, write ${ms}s` : '';
       return { path: [], reason: `${given} is out of range: give a duration ${span}${hint}` };

@@ -1,5 +1,18 @@
 /* Reads and writes durations such as `1h30m`. */
 
+import {
+  hasMonths,
+  isTemporalDuration,
+  sumMilliseconds,
+  type TemporalDuration,
+} from '../temporal.ts';
+
+/**
+ * Milliseconds, a text such as `'90s'` or `'1h30m'`, or a `Temporal.Duration` without months and
+ * years. A day has 24 hours.
+ */
+export type Duration = number | string | TemporalDuration;
+
 const UNIT_MS: Readonly<Record<string, number>> = {
   ms: 1,
   s: 1000,
@@ -22,9 +35,22 @@ export function parseDurationMs(text: string): number {
   return Number.isSafeInteger(whole) ? whole : Number.NaN;
 }
 
+/** Returns milliseconds, which may be negative, or NaN if the value is not a valid duration. */
+export function readDurationMs(duration: Duration): number {
+  if (typeof duration === 'number') return duration;
+  if (typeof duration === 'string') return parseDurationMs(duration);
+  return isTemporalDuration(duration) ? sumMilliseconds(duration) : Number.NaN;
+}
+
+/** Says what to write instead of an invalid duration. */
+export const explainDuration = (given: unknown): string =>
+  isTemporalDuration(given) && hasMonths(given)
+    ? `${given} has months or years, whose length varies. Give days instead, such as { days: 30 }`
+    : `expected a duration such as '30s', or milliseconds, got '${given}'`;
+
 /** A duration of a request in whole milliseconds, at least 0, or NaN if its text is invalid. */
-export const toMilliseconds = (duration: number | string): number =>
-  typeof duration === 'number' ? Math.max(0, Math.ceil(duration)) : parseDurationMs(duration);
+export const toMilliseconds = (duration: Duration): number =>
+  Math.max(0, Math.ceil(readDurationMs(duration)));
 
 /** Rounds a duration for display, as in `0.24 s`, `14 s`, `3 min`, `5 h` or `12 d`. */
 export function formatDuration(ms: number): string {

@@ -15,6 +15,7 @@ import { mapRows } from '../../model/options/option.ts';
 import { LABEL, RESOURCES, TASK_ROWS } from '../../model/options/task.ts';
 import { duration, gracePeriod, time } from '../../model/options/types.ts';
 import type { Resources } from '../../model/task.ts';
+import type { Duration as DurationInput } from '../../model/text/durations.ts';
 import type { FieldPath } from '../errors.ts';
 
 export const closed = { additionalProperties: false } as const;
@@ -51,12 +52,14 @@ export const REQUEST_DURATIONS = {
   wait: duration({ max: '60s' }),
 };
 export type DurationField = keyof typeof REQUEST_DURATIONS;
-const describe = ({ schema, hint }: Pick<typeof time, 'schema' | 'hint'>, description: string) =>
-  Type.Unsafe<number | string>({ ...schema, description: `${description}. ${hint}` });
+const describe = <Input>(
+  { schema, hint }: Pick<typeof time, 'schema' | 'hint'>,
+  description: string,
+) => Type.Unsafe<Input>({ ...schema, description: `${description}. ${hint}` });
 /** The schema does not check the format or range. The handler does that with `requireDuration`. */
 export const Duration = (field: DurationField, description: string) =>
-  describe(REQUEST_DURATIONS[field], description);
-export const Time = (description: string) => describe(time, description);
+  describe<DurationInput>(REQUEST_DURATIONS[field], description);
+export const Time = (description: string) => describe<number | string>(time, description);
 
 export const ResourcesSchema = Type.Unsafe<Resources>({
   ...RESOURCES.schema,

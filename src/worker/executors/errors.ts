@@ -2,13 +2,15 @@
  * The errors with which a handler and its worker signal to each other, and their effect on an
  * attempt.
  */
+
 import { checkOptions } from '../../client/check-options.ts';
-import { parseDurationOption } from '../../client/duration.ts';
+import { parseDelayOption } from '../../client/duration.ts';
 import {
   MAX_POSTPONE_MS,
   type Postponement,
   RETRY_AFTER_ERROR,
 } from '../../model/tasks/attempts.ts';
+import type { Duration } from '../../model/text/durations.ts';
 import { toMilliseconds } from '../../model/text/durations.ts';
 import { shareAcrossCopies } from '../../model/util/instanceof.ts';
 import { describeThrown, isError, readProperty } from './describe-thrown.ts';
@@ -74,9 +76,9 @@ function nameScope({ queue, group }: Postponement): string {
   return group ? 'group' : 'task';
 }
 
-function parseDelay(owner: string, delay: number | string, options: DelayOptions): Postponement {
+function parseDelay(owner: string, delay: Duration, options: DelayOptions): Postponement {
   checkOptions(owner, options, { cause: true, queue: true, group: true });
-  const ms = parseDurationOption(owner, typeof delay === 'number' ? Math.max(0, delay) : delay);
+  const ms = parseDelayOption(owner, delay);
   return {
     delay: Math.min(toMilliseconds(ms), MAX_POSTPONE_MS),
     queue: options.queue === true,
@@ -95,7 +97,7 @@ export class PostponeError extends Error {
    *
    * @throws QuorateError invalidRequest if it is not a duration.
    */
-  constructor(delay: number | string, options: DelayOptions = {}) {
+  constructor(delay: Duration, options: DelayOptions = {}) {
     const postpone = parseDelay('PostponeError', delay, options);
     super(`the ${nameScope(postpone)} is postponed by ${postpone.delay} ms`, options);
     this.name = 'PostponeError';
@@ -115,7 +117,7 @@ export class RetryAfterError extends Error {
    *
    * @throws QuorateError invalidRequest if it is not a duration.
    */
-  constructor(message: string, delay: number | string, options: DelayOptions = {}) {
+  constructor(message: string, delay: Duration, options: DelayOptions = {}) {
     super(message, options);
     this.name = RETRY_AFTER_ERROR;
     Object.defineProperty(this, RETRY_AFTER, { value: parseDelay(this.name, delay, options) });

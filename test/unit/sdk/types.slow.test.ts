@@ -65,6 +65,9 @@ await client.submitMany([{ run: { type: 'handler', name: 'resize', input: { path
 await client.submitMany([{ run: { type: 'handler', name: 'report' } }, { id: 'x', run: { type: 'handler', name: 'count', input: 'text' } }]);
 const reports: TypedTaskRequest<typeof jobs>[] = [1, 2].map((priority) => ({ priority, run: { type: 'handler', name: 'report' } }));
 await client.submitMany(reports);
+await client.submit('report', undefined, { delay: Temporal.Duration.from('PT1S'), runAt: Temporal.Now.zonedDateTimeISO() });
+await client.submit('report', undefined, { delay: Temporal.Now.instant() }); // TS2322
+await client.submit('report', undefined, { runAt: Temporal.Now.plainDateTimeISO() }); // TS2322
 await client.queues.pause('resize');
 await client.cluster.pause();
 await client.queues.resume('a queue need not be named after a handler');
@@ -229,14 +232,14 @@ defineHandlers({ bad: 7 }); // TS2322
 defineHandlers({ bad: { input: 7, run: () => {} } }); // TS2322
 `;
 
-async function compile(file: string): Promise<string> {
+async function compile(file: string, ...flags: string[]): Promise<string> {
   const options =
     '--noEmit --ignoreConfig --pretty false --strict --exactOptionalPropertyTypes --skipLibCheck --target es2025 --module nodenext --types node'.split(
       ' ',
     );
   const child = spawn(
     process.execPath,
-    [join(packageRoot(), 'node_modules/typescript/bin/tsc'), ...options, file],
+    [join(packageRoot(), 'node_modules/typescript/bin/tsc'), ...options, ...flags, file],
     { cwd: packageRoot() },
   );
 
@@ -266,4 +269,15 @@ t.test('handler names, inputs and results are typed, and misuse does not compile
     ([, line, code]) => `${code} in ${lines[Number(line) - 1]?.trim()} (${line})`,
   );
   t.strictSame(found, expected, output);
+});
+
+t.test('the declarations compile without the libraries for Temporal and disposables', async (t) => {
+  const folder = join(packageRoot(), '.out', `old-lib-${process.pid}`);
+  mkdirSync(folder, { recursive: true });
+  t.teardown(() => rmSync(folder, { recursive: true, force: true }));
+  const file = join(folder, 'imports.ts');
+  const entries = ['quorate-cluster', 'quorate-cluster/agent', 'quorate-cluster/testing'];
+  writeFileSync(file, entries.map((entry) => `import '${entry}';\n`).join(''));
+
+  t.equal(await compile(file, '--lib', 'es2023', '--skipLibCheck', 'false'), '');
 });

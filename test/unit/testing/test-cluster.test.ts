@@ -188,3 +188,22 @@ t.test('a run resolves beside one that waits for the clock', async (t) => {
   await cluster.advance('6s');
   t.equal(await late, 8);
 });
+
+t.test('await using closes a client, a worker and a cluster', async (t) => {
+  const cluster = await start(t, {});
+  const client = cluster.createClient();
+  {
+    await using _client = client;
+    await using _worker = await cluster.startWorker({ handlers: { job: () => 1 } });
+    t.equal(await client.run('job'), 1);
+  }
+  await t.rejects(client.submit('job'), { code: 'shuttingDown' });
+  const { id } = await cluster.client.submit('job');
+  await cluster.advance('1s');
+  t.equal((await cluster.client.getTask(id)).state, 'pending');
+
+  {
+    await using _cluster = cluster;
+  }
+  await t.rejects(cluster.advance(0), { code: 'shuttingDown' });
+});

@@ -8,6 +8,7 @@ import type { Command } from '../../../../model/command.ts';
 import { toWallTime } from '../../../../model/dates.ts';
 import { type NodeId, nodeId as toNodeId } from '../../../../model/ids.ts';
 import { isCrashLooping, type NodeCrashes } from '../../../../model/nodes/crashes.ts';
+import type { Duration } from '../../../../model/text/durations.ts';
 import type { NodeView } from '../../../../protocol/schemas/nodes.ts';
 import { listReservedCapacity } from '../../../../scheduler/capacity/reserved-capacity.ts';
 import type { Replica } from '../../../replica/replica.ts';
@@ -65,7 +66,7 @@ export function nodeHandlers({ replica, clock }: HandlersOptions) {
     id: string,
     draining: boolean,
     caller: Caller | null,
-    deadline?: number | string,
+    deadline?: Duration,
   ): Promise<NodeView> => {
     await proposeOrThrow(
       replica,

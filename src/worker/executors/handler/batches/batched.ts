@@ -1,6 +1,8 @@
 /** Defines a handler that works in batches. The worker collects the batches in batcher.ts. */
+
 import { checkOptions } from '../../../../client/check-options.ts';
 import { parseDurationOption } from '../../../../client/duration.ts';
+import type { Duration } from '../../../../model/text/durations.ts';
 import { QuorateError } from '../../../../protocol/errors.ts';
 import type { AnySchema, HandlerContext, OutputOf } from '../../../../protocol/handlers.ts';
 import { ATTEMPT } from '../current-attempt.ts';
@@ -35,7 +37,7 @@ export interface BatchOptions<Input, Returned> {
    * How long the first item of a batch waits for more items, such as `'200ms'`, or a number of
    * milliseconds. The limit is a day. An item never waits for more than half of its `timeout`.
    */
-  readonly wait: number | string;
+  readonly wait: Duration;
   /** The most items of this handler that one worker holds at once. Default: the worker's slots. */
   readonly concurrency?: number;
   /**

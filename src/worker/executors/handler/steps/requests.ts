@@ -3,9 +3,10 @@
 import { createHash } from 'node:crypto';
 import { types } from 'node:util';
 import { checkName as checkKnownName } from '../../../../client/check-options.ts';
-import { parseDurationOption } from '../../../../client/duration.ts';
+import { parseDelayOption } from '../../../../client/duration.ts';
 import { isFields } from '../../../../client/short-forms.ts';
 import { checkJsonInput, explainNonJson } from '../../../../client/tasks/check-input.ts';
+import { replaceTemporal } from '../../../../client/temporal.ts';
 import { REQUEST_ROWS } from '../../../../model/options/task.ts';
 import { MAX_CHILDREN, MAX_WAIT_MS } from '../../../../model/steps/history.ts';
 import {
@@ -15,6 +16,7 @@ import {
   MAX_SHORT_NAME_CHARS,
 } from '../../../../model/steps/names.ts';
 import type { SerializedValue } from '../../../../model/tasks/payload.ts';
+import type { Duration } from '../../../../model/text/durations.ts';
 import { stringifyJson } from '../../../../model/util/json-numbers.ts';
 import type { ChildTask } from '../../../../protocol/handlers.ts';
 import type { Assignment, ChildRequest } from '../../../../protocol/schemas/workers.ts';
@@ -131,7 +133,8 @@ export function encodeChildren(
 
     checkJsonInput(handler, input, { isLoose: !hasExactValues(assignment) });
     const payload = encodeJson(name, input, mask);
-    return { ...options, run: { type: 'handler', name: handler, payload } as const };
+    const run = { type: 'handler', name: handler, payload } as const;
+    return { ...replaceTemporal(options), run };
   });
 
   const text = JSON.stringify(children);
@@ -168,11 +171,8 @@ function sortKeys(value: unknown): unknown {
 }
 
 /** The delay is at least a millisecond, so that the tasks behind this task get their turn. */
-export function toDelay(option: string, duration: number | string): number {
-  const ms = parseDurationOption(
-    option,
-    typeof duration === 'number' ? Math.max(0, duration) : duration,
-  );
+export function toDelay(option: string, duration: Duration): number {
+  const ms = parseDelayOption(option, duration);
   return Math.min(Math.max(1, Math.ceil(ms)), MAX_WAIT_MS);
 }
 

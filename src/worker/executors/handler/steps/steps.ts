@@ -50,6 +50,7 @@ import {
   MAX_STEPS,
 } from '../../../../model/steps/history.ts';
 import type { SerializedValue } from '../../../../model/tasks/payload.ts';
+import type { Duration } from '../../../../model/text/durations.ts';
 import type {
   CheckpointOptions,
   ChildrenOptions,
@@ -228,7 +229,7 @@ export class Steps {
     });
   }
 
-  sleep(name: string, duration: number | string) {
+  sleep(name: string, duration: Duration) {
     return this.#call('sleep', name, undefined, (call, isNew) => {
       if (isNew) this.#writer.append(call, { kind: 'sleep', delay: toDelay('sleep', duration) });
     });

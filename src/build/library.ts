@@ -51,7 +51,7 @@ const ENTRIES: Record<string, string> = {
 const PROGRAMS = {
   command: 'src/cli/main.ts',
   'manager-thread': 'src/agent/manager-thread.ts',
-  'cache-chunks': 'src/testing/cache-chunks.ts',
+  'compile-cache': 'src/shared/compile-cache.ts',
   // A separate file, because V8 needs longer for this module's patterns than for a whole command.
   'wide-text': 'src/cli/lib/text/wide-text.ts',
 };
@@ -168,8 +168,14 @@ function neverCalled() {
   require('node:fs').readdirSync(__dirname + '/../src/dashboard');
 }`;
 
-/** This cannot be an import, because the bundler would load all chunks before it runs. */
-const START_CACHING = "const stopCaching = require('./cache-chunks.cjs').cacheChunksOf(module);";
+/**
+ * Most of the time of a process with one test goes into compiling the manager and the worker. This
+ * cannot be an import, because the bundler would load all chunks before it runs. Jest and
+ * applications' bundlers load modules themselves, and pass a `module` of their own.
+ */
+const START_CACHING = `
+if (module instanceof globalThis.process.getBuiltinModule("node:module"))
+  require('./compile-cache.cjs').useCompileCache(__dirname);`;
 
 /** The inputs of all bundles, which tell whose licences the package must carry. */
 const bundledFiles: string[] = [];
@@ -232,7 +238,6 @@ async function bundleLibrary(): Promise<OutputChunk[]> {
       entryFileNames: '[name].cjs',
       chunkFileNames: ({ name, moduleIds }) => nameChunk(name, moduleIds, version),
       intro: ({ fileName }) => (fileName === 'testing.cjs' ? START_CACHING : ''),
-      outro: ({ fileName }) => (fileName === 'testing.cjs' ? 'stopCaching();' : ''),
       postFooter: ({ fileName }) => (fileName === 'agent.cjs' ? FILES_OF_AGENT : ''),
       paths: { 'prom-client': './prom-client.cjs' },
     },

@@ -23,8 +23,8 @@ async function main([first, ...rest]: string[]): Promise<void> {
   } else {
     const isBundle = import.meta.filename.endsWith('.cjs');
     if (isBundle && !SERVERS.includes(first ?? '')) {
-      const { cacheChunksOfCommand } = await import('../shared/chunk-loader.ts');
-      cacheChunksOfCommand(import.meta.filename);
+      const { useCompileCache } = await import('../shared/compile-cache.ts');
+      useCompileCache(import.meta.dirname);
     }
     growThreadPool(first ?? '');
     const { run } = await import('./program.ts');
@@ -32,7 +32,7 @@ async function main([first, ...rest]: string[]): Promise<void> {
   }
 }
 
-/** These run for a long time, and some change V8's flags, so they do not use the code cache. */
+/** These run for a long time, and some change V8's flags, so they do not use the compile cache. */
 const SERVERS = ['agent', 'manager', 'worker', 'dev'];
 
 /**

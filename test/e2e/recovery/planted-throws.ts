@@ -18,8 +18,6 @@ const BUGS: readonly (readonly [string, string])[] = [
   ],
 ];
 
-// Code that comes from the cache of a short command would not pass through this hook.
-process.env['NODE_DISABLE_COMPILE_CACHE'] = '1';
 const loader = Module.prototype as unknown as { _compile(text: string, ...rest: unknown[]): void };
 const compile = loader._compile;
 loader._compile = function (text, ...rest) {

@@ -30,6 +30,7 @@ import { nameChunk } from './chunk-names.ts';
 import { buildDashboard } from './dashboard.ts';
 import { toJavaScript, writeDeclarations } from './declarations.ts';
 import { formatNotices, INSTALLED, listShippedPackages, SBOM_FILE, toSbom } from './packages.ts';
+import { plainExports } from './plain-exports.ts';
 import { createWheel, readPythonProject } from './wheel.ts';
 
 process.chdir(packageRoot());
@@ -187,7 +188,7 @@ async function bundle(options: BuildOptions): Promise<OutputChunk[]> {
     // The patterns match the files that this build writes separately: the threads and wide-text.
     external: [...INSTALLED, /\.js\.json$/, /wide-text\.cjs$/, /(age|s3)-thread\.\d.*\.cjs$/],
     makeAbsoluteExternalsRelative: false,
-    plugins: [forBundlers],
+    plugins: [forBundlers, plainExports],
     checks: { pluginTimings: false },
     transform: {
       target: 'node26',

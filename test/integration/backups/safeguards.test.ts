@@ -13,6 +13,7 @@ import type { Role } from '../../../src/model/access/credentials.ts';
 import { must } from '../../../src/model/util/invariant.ts';
 import { describeRestorePlan } from '../../../src/protocol/text/volumes.ts';
 import { STORE } from '../../support/backups/examples.ts';
+import { VERSION_10 } from '../../support/cluster/replicas.ts';
 import t from '../../support/exact-tap.ts';
 import { VirtualCluster } from '../../support/manager/virtual-cluster.ts';
 import { containing } from '../../support/pattern.ts';
@@ -356,13 +357,13 @@ t.test('a wrong file or reference is refused, and the check can be skipped', asy
 t.test(
   'a worker must hide the old data, unless the user insists or an upgrade lasts',
   async (t) => {
-    for (const [disabledControllers, allowUnisolated, mustHideOldData, isStored] of [
-      [[], false, true, false],
-      [[], true, false, true],
-      [['version'], false, false, false],
-      [['version'], true, false, false],
+    for (const [options, allowUnisolated, mustHideOldData, isStored] of [
+      [{}, false, true, false],
+      [{}, true, false, true],
+      [{ version: VERSION_10 }, false, false, false],
+      [{ version: VERSION_10 }, true, false, false],
     ] as const) {
-      const cluster = await open({ db: DUMP }, undefined, { disabledControllers });
+      const cluster = await open({ db: DUMP }, undefined, options);
       await backUp(cluster);
       const { step } = await beginRestore(cluster, {}, {}, { allowUnisolated });
       t.match(await step('beginRestore'), { mustHideOldData });

@@ -50,9 +50,9 @@ test: $(NODE_MODULES) ## run the quick tests (FILES='test/unit/raft/*.test.ts' s
 	@$(RUN_TESTS) $(or $(FILES),quick)
 
 docs: $(NODE_MODULES) ## regenerate the reference pages in docs/
-	@UPDATE_DOCS=1 $(RUN_TESTS) test/docs/*.test.ts
+	@UPDATE_DOCS=1 $(RUN_TESTS) test/docs/*.test.ts test/integration/package/sdk-reference.test.ts
 	@# This test reads the pages that the line above has written.
-	@UPDATE_DOCS=1 $(RUN_TESTS) test/lint/stable-names.test.ts
+	@UPDATE_DOCS=1 $(RUN_TESTS) test/integration/package/stable-names.test.ts
 
 coverage: $(NODE_MODULES) ## run the quick tests under c8, and write .out/coverage/index.html (FILES= selects files)
 	npx --no-install c8 --all --src raft --src system --src storage --src src --merge-async \

@@ -4,10 +4,10 @@
  */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { checkFile } from '../docs/generated.ts';
-import t from '../support/exact-tap.ts';
-import { packageRoot } from '../support/package-root.ts';
-import { listStableNames, type Name } from './stable-names.ts';
+import { checkFile } from '../../docs/generated.ts';
+import { listStableNames, type Name } from '../../lint/stable-names.ts';
+import t from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
 
 const FILE = 'stable-names.txt';
 const HEADER = `# The names that docs/stability.md promises. \`make docs\` adds new names, and never removes a name.

@@ -1,6 +1,6 @@
-import t from '../support/exact-tap.ts';
-import { checkPage } from './generated.ts';
-import { renderSdkReference } from './sdk-reference.ts';
+import { checkPage } from '../../docs/generated.ts';
+import { renderSdkReference } from '../../docs/sdk-reference.ts';
+import t from '../../support/exact-tap.ts';
 
 t.test('the SDK reference follows the declarations', async (t) => {
   const { page, undocumented } = await renderSdkReference(t.testdir());

@@ -5,13 +5,13 @@
  * code and the text of an error response.
  */
 
-import { DashboardProxy } from '../../../../src/cli/lib/dashboard-proxy.ts';
-import { createHttpTransport } from '../../../../src/client/transport/http-call.ts';
-import { readConsoleKey } from '../../../../src/manager/keys/console-key.ts';
-import t from '../../../support/exact-tap.ts';
-import { isProblem, sendRequest, serve } from '../../../support/manager/http-helpers.ts';
-import { EMPTY_INPUT, InProcessCluster } from '../../../support/manager/in-process-cluster.ts';
-import { waitUntil } from '../../../support/wait.ts';
+import { DashboardProxy } from '../../../src/cli/lib/dashboard-proxy.ts';
+import { createHttpTransport } from '../../../src/client/transport/http-call.ts';
+import { readConsoleKey } from '../../../src/manager/keys/console-key.ts';
+import t from '../../support/exact-tap.ts';
+import { isProblem, sendRequest, serve } from '../../support/manager/http-helpers.ts';
+import { EMPTY_INPUT, InProcessCluster } from '../../support/manager/in-process-cluster.ts';
+import { waitUntil } from '../../support/wait.ts';
 
 t.setTimeout(300_000);
 

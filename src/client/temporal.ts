@@ -10,6 +10,29 @@ import { formatExactDuration } from '../model/text/durations.ts';
 import { hasToJson } from '../model/util/class-members.ts';
 import { parseDurationOption } from './duration.ts';
 
+/** These fields hold the user's own text, so a value in them keeps its zone and its precision. */
+const TEXT_FIELDS: ReadonlySet<string> = new Set([
+  'argv',
+  'command',
+  'env',
+  'group',
+  'headers',
+  'id',
+  'key',
+  'labels',
+  'matrix',
+  'parameters',
+  'values',
+]);
+/** The keys of these fields are names that the user has chosen, such as a queue called `labels`. */
+const TABLES: ReadonlySet<string> = new Set([
+  'groupLimits',
+  'queues',
+  'schedules',
+  'services',
+  'volumes',
+]);
+
 /**
  * Replaces each Temporal.Duration by a text such as `90s`, and each point in time by a Date. Unlike
  * milliseconds, neither can be mistaken for the other. Inputs are not affected, because they have
@@ -20,7 +43,7 @@ export const replaceTemporal = <Request>(request: Request): Request =>
   replacePart(request, '', []) as Request;
 
 function replacePart(part: unknown, name: string, parents: object[]): unknown {
-  if (typeof part !== 'object' || part === null) return part;
+  if (typeof part !== 'object' || part === null || TEXT_FIELDS.has(name)) return part;
   if (hasToJson(part)) return replaceValue(part, name);
   // The encoder will refuse a circular request, with a good message.
   if (parents.includes(part) || ArrayBuffer.isView(part)) return part;
@@ -32,7 +55,7 @@ function replacePart(part: unknown, name: string, parents: object[]): unknown {
   for (const key of Object.keys(fields)) {
     const field = fields[key];
     if (typeof field !== 'object') continue;
-    const replaced = replacePart(field, key, parents);
+    const replaced = replacePart(field, TABLES.has(name) ? '' : key, parents);
     if (replaced === field) continue;
     copy ??= (Array.isArray(part) ? [...part] : { ...part }) as typeof fields;
     copy[key] = replaced;

@@ -7,11 +7,12 @@ import type {
   WorkflowView,
 } from '../../protocol/schemas/workflows.ts';
 import type { Caller } from '../caller.ts';
-import type { AnyWork, TaskWithId, WorkflowOf } from '../handler-types.ts';
+import type { AnyWork, TaskWithId, WithDates, WorkflowOf } from '../handler-types.ts';
 import type { List } from '../list.ts';
 import { expandDefinition } from '../short-forms.ts';
 import { unwrapSubmit } from '../tasks/refused-repeat.ts';
 import type { GetTaskOptions } from '../tasks/wait.ts';
+import { toQuery } from '../transport/request.ts';
 
 export type AnyWorkflow = Omit<WorkflowRequest, 'tasks'> & {
   readonly tasks: readonly TaskWithId[];
@@ -59,10 +60,10 @@ export class WorkflowsApi<Work extends AnyWork = AnyWork> {
   }
 
   /** Lists the unfinished workflows and arrays, and then the finished ones, each newest first. */
-  list(filter: Omit<QueryOf<'listWorkflows'>, 'cursor'> = {}): List<WorkflowView> {
+  list(filter: WithDates<Omit<QueryOf<'listWorkflows'>, 'cursor'>> = {}): List<WorkflowView> {
     return this.#caller.list(
       'listWorkflows',
-      { query: filter },
+      { query: toQuery(filter) },
       (page) => page.workflows,
       ({ id }) => id,
     );

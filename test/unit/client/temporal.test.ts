@@ -96,6 +96,33 @@ t.test('the options of queues, schedules and workflows', async (t) => {
   t.match(await client.getTask('flow:a'), { timeout: HOUR_MS });
 });
 
+t.test('workflows are listed by any kind of time', async (t) => {
+  const { client } = await start(t);
+  await client.workflows.submit({ id: 'flow', tasks: [{ id: 'a', name: 'job' }] });
+  await client.cancel('flow');
+
+  const before = NOW.subtract({ hours: 1 });
+  for (const time of [before, before.toInstant(), new Date(before.epochMilliseconds)]) {
+    t.equal((await client.workflows.list({ since: time })).length, 1);
+    t.equal((await client.workflows.list({ until: time })).length, 0);
+  }
+});
+
+t.test("a value in the user's own text keeps its zone and its precision", async (t) => {
+  const { client } = await start(t);
+  const instant = NOW.toInstant().add({ nanoseconds: 5 });
+  const headers = { at: NOW, exact: instant, period: duration('P1M') };
+  const { id } = await client.submit('job', null, { headers, unique: { key: instant } } as object);
+
+  t.match(await client.getTask(id), {
+    headers: { at: NOW.toJSON(), exact: instant.toJSON(), period: 'P1M' },
+    unique: { key: instant.toJSON() },
+  });
+
+  await client.apply({ queues: { labels: { rateLimit: { max: 1, per: duration('PT1H') } } } });
+  t.match(await client.queues.get('labels'), { settings: { rateLimit: { per: HOUR_MS } } });
+});
+
 t.test('months and years are refused, and the other tasks of the batch are stored', async (t) => {
   const { client } = await start(t);
   const tasks = ['P1M', 'P1D'].map((text) => ({ name: 'job', delay: duration(text) }));

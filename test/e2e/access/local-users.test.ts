@@ -85,7 +85,7 @@ t.test('every manager refuses another user, also after a failover', NEEDS_ROOT, 
     for (const id of cluster.running.keys()) {
       t.match(await cluster.submit(id, tasks(`${tag}-${id}`, 1)), [{ error: null }]);
       const responses = await sendAsNobody(cluster.portsOf(id).api, PRIVATE);
-      t.same(responses.map(toStatus), [403, 403, 403, 403], `manager ${id}`);
+      t.same(responses.map(toStatus), [403, 403, 403, 403, 403], `manager ${id}`);
       t.match(responses[0], /the user 65534.*--tokens/);
     }
   };

@@ -17,7 +17,7 @@ const run = promisify(execFile);
 const locate = (path: string): string => JSON.stringify(join(packageRoot(), path));
 
 const START_AND_CLOSE = `
-  require(${locate('lib/agent.cjs')})
+  require(${locate('dist/lib/agent.cjs')})
     .startAgent({ dataDir: 'data', handlers: { echo: (input) => input } })
     .then((agent) => agent.close())`;
 /** Prints at the exit whether LevelDB's native addon is still mapped into the process. */

@@ -124,7 +124,7 @@ t.test('--insecure admits everybody', NEEDS_ROOT, async (t) => {
   const cluster = await InProcessCluster.open(t, 1, { insecure: true });
   await cluster.submit(1, tasks('first', 1));
   const responses = await sendAsNobody(cluster.portsOf(1).api, PRIVATE);
-  t.same(responses.map(toStatus), [200, 200, 101, 101]);
+  t.same(responses.map(toStatus), [200, 200, 101, 101, 101]);
   t.equal(await greetAsNobody(cluster), 'wrongCluster');
 });
 

@@ -32,7 +32,7 @@ $(NODE_MODULES): package-lock.json
 	@touch $@
 
 $(PACKAGE): $(NODE_MODULES) $(PACKAGE_SOURCES)
-	@node --import ./src/build/strip-types.js --disable-warning=ExperimentalWarning src/build/library.ts
+	@node src/build/library.ts
 	@touch $@
 
 build: $(PACKAGE) ## write the npm package's code, its declarations and the dashboard to dist/

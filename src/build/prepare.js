@@ -1,7 +1,7 @@
 /**
  * Builds the package when a package manager packs it, or installs it from a git URL or a folder.
  * It is both `prepare` and `prepack`, because before packing a clone from git, npm runs only the
- * first, and pnpm only the second. This is JavaScript for the reason in strip-types.js.
+ * first, and pnpm only the second.
  */
 import { spawnSync } from 'node:child_process';
 import { existsSync } from 'node:fs';

@@ -21,10 +21,14 @@ interface End {
   readonly nodeId: string | null;
 }
 
+/** A submit whose input is text, with the encoding that the input had in the log. */
+export type Submit = CommandOf<'submit'> & { readonly encoding?: string | undefined };
+
 /** One task according to the log, tracked without using the code of `apply`. */
 export interface Account {
   readonly id: string;
   readonly spec: string;
+  readonly encoding: string | undefined;
   /** The JSON of the spec when it was last verified to equal `spec`, or '' before that. */
   specText: string;
   readonly submittedRevision: number;
@@ -437,7 +441,7 @@ export class Ledger {
     this.stats.forgotten++;
   }
 
-  #submit(command: CommandOf<'submit'>, outcome: Outcome, index: number): void {
+  #submit(command: Submit, outcome: Outcome, index: number): void {
     const id = command.task.id;
     const spec = canonicalSpec(command.task);
     const known = this.accounts.get(id);
@@ -459,6 +463,7 @@ export class Ledger {
       this.accounts.set(id, {
         id,
         spec,
+        encoding: command.encoding,
         specText: '',
         submittedRevision: index,
         submittedAt: this.#atMs,
@@ -503,12 +508,15 @@ export class Ledger {
         );
     } else if (outcome.code === 'taskConflict') {
       this.stats.conflicts++;
+      // EXCUSE (other-encoding): `apply` never decompresses, so it leaves this case to the API.
+      const isLeftToApi =
+        outcome.otherInputAt !== undefined && known?.encoding !== command.encoding;
       if (!alive)
         fail(
           'idempotent submit',
           `block ${index} reports a conflict for ${id}, but the id is free`,
         );
-      else if (known.spec === spec)
+      else if (known.spec === spec && !isLeftToApi)
         fail(
           'idempotent submit',
           `block ${index} reports a conflict for ${id}, but the existing task is identical`,

@@ -38,7 +38,7 @@ import { SimFailure } from '../../support/simulated/failure.ts';
 import { checkReadable } from '../world/builds.ts';
 import { DeploymentChecker } from './deployments.ts';
 import { EventChecker } from './events.ts';
-import { Ledger } from './ledger.ts';
+import { Ledger, type Submit } from './ledger.ts';
 import { ManifestChecker, withParts } from './manifests.ts';
 import { PlaceChecker } from './places.ts';
 import { PrefetchChecker } from './prefetch.ts';
@@ -305,7 +305,12 @@ export class Oracle {
   }
 
   #withoutPayloads(command: Command): Command {
-    if (command.type === 'submit') return { ...command, task: this.#withText(command.task) };
+    if (command.type === 'submit') {
+      const { input } = command.task;
+      const encoding = typeof input === 'string' ? undefined : input.encoding;
+      const submit: Submit = { ...command, task: this.#withText(command.task), encoding };
+      return submit;
+    }
     if (command.type !== 'report') return command;
     const items = command.items.map((item) =>
       item.state === 'running'

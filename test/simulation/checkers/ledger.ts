@@ -508,7 +508,7 @@ export class Ledger {
         );
     } else if (outcome.code === 'taskConflict') {
       this.stats.conflicts++;
-      // EXCUSE (other-encoding): `apply` never decompresses, so it leaves this case to the API.
+      // EXCUSE(other-encoding): `apply` never decompresses, so it leaves this case to the API.
       const isLeftToApi =
         outcome.otherInputAt !== undefined && known?.encoding !== command.encoding;
       if (!alive)

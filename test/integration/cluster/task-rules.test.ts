@@ -1,12 +1,13 @@
 /** A task keeps the rules under which its history began, and avoids workers that lack them. */
 import { hasUntriedNode } from '../../../src/cluster/queries/nodes/avoidance.ts';
-import { acceptRulesVersion, chooseRulesVersion } from '../../../src/model/steps/task-rules.ts';
+import { findRulesVersion } from '../../../src/cluster/queries/steps/history.ts';
+import { acceptRulesVersion } from '../../../src/model/steps/task-rules.ts';
 import { getUndoState, INVALID_RESULT } from '../../../src/model/steps/undo.ts';
 import { getNewestVersion, VERSIONS } from '../../../src/model/versions.ts';
 import { explain } from '../../../src/scheduler/explain/explain.ts';
 import { item, submit, VERSION_10 } from '../../support/cluster/replicas.ts';
 import { RetryStory, succeeded } from '../../support/cluster/retry-story.ts';
-import { A, assign, retry } from '../../support/cluster/story.ts';
+import { A, assign, children, retry } from '../../support/cluster/story.ts';
 import t from '../../support/exact-tap.ts';
 
 const NEW_WORKER = { rulesVersion: 11 };
@@ -14,8 +15,8 @@ const NEWEST = getNewestVersion(VERSIONS);
 const STEP = [succeeded('charge')];
 const CHECKPOINT = { values: [{ name: 'page', payload: '1', seen: 0 }] };
 
-const offered = (cluster: RetryStory) =>
-  chooseRulesVersion(cluster.state, cluster.task('a').status.history);
+const offered = (cluster: RetryStory, id = 'a') =>
+  findRulesVersion({ state: cluster.state, lookup: cluster.leader.finished }, cluster.task(id));
 
 function begin(...write: [entries: typeof STEP, rest: object]): RetryStory {
   const cluster = new RetryStory().start('a');
@@ -32,6 +33,21 @@ t.test('the first step or checkpoint fixes the rules of a task', async (t) => {
   t.equal(offered(begin([], CHECKPOINT)), undefined, 'a checkpoint of an old worker');
   t.equal(offered(begin(STEP, { rulesVersion: 99 })), NEWEST, 'never beyond the cluster');
   t.equal(acceptRulesVersion({ rulesVersion: 99 }), NEWEST, 'never beyond the worker');
+});
+
+t.test('a child begins under the rules of its parent', async (t) => {
+  const startChild = (worker: object) => begin([children('a', 'w')], worker).run('w:0');
+
+  t.equal(offered(startChild({ rulesVersion: NEWEST }), 'w:0'), NEWEST);
+  t.equal(offered(startChild({}), 'w:0'), 11, 'a parent from before the rules versions');
+
+  const cluster = startChild(NEW_WORKER);
+  t.equal(offered(cluster, 'w:0'), 11);
+  cluster.write('w:0', [children('w:0', 'x')], NEW_WORKER);
+  t.equal(offered(cluster, 'x:0'), 11, 'a grandchild');
+
+  const failed = startChild(NEW_WORKER).end('w:0', 'failed').end('a', 'failed');
+  t.equal(offered(failed.accepts(retry('w:0')), 'w:0'), 11, 'the parent has finished');
 });
 
 t.test('signals and chunks do not fix the rules', async (t) => {

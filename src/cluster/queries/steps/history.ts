@@ -12,6 +12,7 @@ import {
   isLongHistory,
 } from '../../../model/steps/history.ts';
 import { measureName } from '../../../model/steps/names.ts';
+import { chooseRulesVersion } from '../../../model/steps/task-rules.ts';
 import { hasIrreversibleWork } from '../../../model/steps/undo.ts';
 import type { Attempt, Task } from '../../../model/task.ts';
 import { hasBegun, hasHistory } from '../../../model/tasks/attempts.ts';
@@ -33,6 +34,22 @@ export const listOpenChildren = ({ histories }: ClusterState, task: Task): TaskE
 export function findChildren(reader: Reader, owner: Task, id: TaskId): Task | null {
   const workflow = findTaskOrRemains(reader, id);
   return workflow?.own.links?.owner === owner.id ? workflow : null;
+}
+
+/** The task whose `runChildren` has started this task, finished or not, or null if there is none. */
+export function findParentOrRemains(reader: Reader, child: Task): Task | null {
+  const workflowId = child.own.links?.parent;
+  const workflow = workflowId === undefined ? null : findTaskOrRemains(reader, workflowId);
+  const parentId = workflow?.own.links?.owner;
+  const parent = parentId === undefined ? null : findTaskOrRemains(reader, parentId);
+  // A task that was submitted later has only reused the parent's id.
+  return parent !== null && parent.submitted.revision <= child.submitted.revision ? parent : null;
+}
+
+/** The rules that the task's next attempt is offered (model/steps/task-rules.ts). */
+export function findRulesVersion(reader: Reader, task: Task): number | undefined {
+  const parentHeader = findParentOrRemains(reader, task)?.status.history ?? null;
+  return chooseRulesVersion(reader.state, task.status.history, parentHeader);
 }
 
 /**

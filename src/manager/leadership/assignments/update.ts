@@ -7,6 +7,7 @@
 import { sameJson } from '../../../cluster/codec/json.ts';
 import { getApplication } from '../../../cluster/queries/deployments/applications.ts';
 import {
+  findRulesVersion,
   getStepKey,
   mayBeKept,
   readHistory,
@@ -26,7 +27,6 @@ import { EMPTY_MAP } from '../../../model/options/types.ts';
 import { getGroupLimits, queueOf } from '../../../model/queue.ts';
 import { paceOf, toTokenBucket } from '../../../model/queues/rate-limit.ts';
 import { isLongHistory } from '../../../model/steps/history.ts';
-import { chooseRulesVersion } from '../../../model/steps/task-rules.ts';
 import {
   type FullTask,
   MAX_JSON_DEPTH,
@@ -112,7 +112,7 @@ function addHistory(assignment: Assignment, task: Task, reader: Reader): void {
   const { history: header, state } = task.status;
   Object.assign(assignment, { streamLength: header?.stream?.length ?? 0 });
 
-  const rulesVersion = chooseRulesVersion(reader.state, header);
+  const rulesVersion = findRulesVersion(reader, task);
   if (rulesVersion !== undefined) Object.assign(assignment, { rulesVersion });
 
   const isEmpty = header === null || header.length + header.counts.value === 0;

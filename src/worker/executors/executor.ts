@@ -18,6 +18,7 @@ import type {
   ReportedResultSchema,
 } from '../../protocol/schemas/workers.ts';
 import type { ResultsPage } from '../../protocol/schemas/workflows.ts';
+import type { FolderEntry } from '../../shared/folder-archive.ts';
 import type { AttemptResources } from '../resources/attempt-resources.ts';
 import type { ResourceSample } from '../resources/cgroups.ts';
 import type { CommandStarter } from './command.ts';
@@ -197,6 +198,11 @@ export interface ExecutorHooks {
   readonly output: AttemptOutput;
   /** Undefined if the task has no dependencies. */
   readonly readResults?: ResultReader | undefined;
+  /**
+   * Yields the files that were sent with the task, and throws if they cannot be fetched or the
+   * attempt is stopped. Undefined if the task has none.
+   */
+  readonly readSent?: (() => AsyncIterable<FolderEntry>) | undefined;
   /** Returns the history of a handler's task. */
   openHistory?(): HistoryPort;
   /** Appends a note for any attempt of this worker that has suspended, which makes its task due. */

@@ -46,6 +46,7 @@ import type {
 } from './launcher.ts';
 import type { Launchers } from './launchers.ts';
 import type { AttemptCgroup } from './limits.ts';
+import type { WorkDirectory } from './program.ts';
 import { explainStartError, type StartError } from './start-error.ts';
 
 const SIGTERM = 15;
@@ -61,7 +62,10 @@ export interface AttemptPlan {
   /** For an exclusive task: a process that kills the program when the worker's lease runs out. */
   readonly watchdog: Watchdog | null;
   /** The program does not start until this promise has resolved. */
-  readonly prepared: Promise<void> | undefined;
+  readonly prepared: Promise<unknown> | undefined;
+  readonly work: WorkDirectory | null;
+  /** Settles when the worker no longer writes to `work`. */
+  readonly filled: Promise<void> | null;
 }
 
 interface AttemptContext extends AttemptPlan {

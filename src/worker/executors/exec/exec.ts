@@ -8,12 +8,13 @@
  *
  * attempt.ts then runs the program, until the last process that the program has started is gone.
  */
-import { closeSync, fchmodSync, openSync } from 'node:fs';
+import { closeSync, fchmodSync, mkdirSync, openSync } from 'node:fs';
 import { join } from 'node:path';
 import type { ExecRun } from '../../../model/task.ts';
 import { PROGRAM_OPTIONS } from '../../../model/task.ts';
 import type { Assignment } from '../../../protocol/schemas/workers.ts';
 import type { Clock } from '../../../shared/clock.ts';
+import { ENTRY_TIME, unpackFolder } from '../../../shared/folder-archive.ts';
 import type { Logger } from '../../../shared/logger.ts';
 import {
   type AttemptResources,
@@ -32,6 +33,7 @@ import {
 } from '../executor.ts';
 import { isResultPurged, RESULTS_FILE, writeResults } from '../results.ts';
 import { Watchdog } from '../watchdog.ts';
+import { WORK_DIRECTORY } from '../work-directory.ts';
 import { type AttemptPlan, ExecAttempt } from './attempt.ts';
 import type { ExecUser } from './exec-user.ts';
 import type { Isolation, Program } from './launcher.ts';
@@ -45,6 +47,7 @@ import {
   containsNul,
   readInheritedVariables,
   type Variables,
+  type WorkDirectory,
   type Workspace,
 } from './program.ts';
 import { ScratchDirectories } from './scratch.ts';
@@ -111,7 +114,6 @@ export class ExecExecutor implements Executor {
     );
     if (containsNul(run, variables))
       return cannotStart('its arguments, environment and directory must not contain NUL');
-    const cwd = chooseDirectory(run.cwd, this.#user, sandbox);
 
     let group: AttemptCgroup | null;
     try {
@@ -130,6 +132,10 @@ export class ExecExecutor implements Executor {
       );
     }
 
+    const { work } = workspace;
+    const cwd = work
+      ? join(work.path, run.cwd ?? '')
+      : chooseDirectory(run.cwd, this.#user, sandbox);
     const settings = { ...PROGRAM_OPTIONS, ...run };
     const program = buildProgram(assignment, allocated, {
       workspace,
@@ -141,9 +147,11 @@ export class ExecExecutor implements Executor {
       inherited: this.#inherited,
       variables,
     });
-    const prepared = addResults(assignment, hooks, workspace, program);
+    const results = addResults(assignment, hooks, workspace, program);
+    const filled = work && this.#fill(workspace.scratch, work, hooks);
+    const prepared = filled === null ? results : Promise.all([results, filled]);
     return this.#launch(
-      { assignment, program, settings, group, watchdog, prepared },
+      { assignment, program, settings, group, watchdog, prepared, work, filled },
       hooks,
       sandbox,
     );
@@ -171,36 +179,53 @@ export class ExecExecutor implements Executor {
   #createWorkspace(
     assignment: Assignment,
     givenRun: ExecRun,
-    { readResults }: ExecutorHooks,
+    { readResults, readSent }: ExecutorHooks,
     allocated: AttemptResources,
   ): Workspace {
     // The run can refer to secrets and to a service's files, which `resolveRun` fills in.
     const mayHaveReferences =
       assignment.config !== undefined || assignment.secretValues !== undefined;
     const isInstance = allocated.instance !== undefined;
+    const needsWork = readSent !== undefined;
     let run = givenRun;
     let filesDirectory: string | null = null;
     let resultsFile: number | undefined;
 
     try {
       // The callback runs at once, before the directory is handed to the program's user.
-      const scratch = this.#scratches.create((path) => {
-        if (readResults !== undefined)
-          resultsFile = openSync(join(path, RESULTS_FILE), 'wx', 0o444);
-        if (!mayHaveReferences && !isInstance) return;
+      const scratch = this.#scratches.create(
+        (path) => {
+          if (readResults !== undefined)
+            resultsFile = openSync(join(path, RESULTS_FILE), 'wx', 0o444);
+          if (!mayHaveReferences && !isInstance) return;
 
-        const directory = join(path, 'files');
-        const resolved = resolveRun(givenRun, assignment, allocated, directory);
-        this.#scratches.writeFiles(directory, resolved.files);
-        run = resolved.run;
-        if (isInstance && resolved.positions !== null)
-          run = { ...run, env: { ...run.env, [POSITIONS_VARIABLE]: resolved.positions } };
-        if (resolved.files.length > 0) filesDirectory = directory;
-      });
-      return { scratch, run, filesDirectory, resultsFile };
+          const directory = join(path, 'files');
+          const resolved = resolveRun(givenRun, assignment, allocated, directory);
+          this.#scratches.writeFiles(directory, resolved.files);
+          run = resolved.run;
+          if (isInstance && resolved.positions !== null)
+            run = { ...run, env: { ...run.env, [POSITIONS_VARIABLE]: resolved.positions } };
+          if (resolved.files.length > 0) filesDirectory = directory;
+        },
+        { isFilledLater: needsWork },
+      );
+      const work = needsWork ? { path: join(scratch, WORK_DIRECTORY), sent: new Map() } : null;
+      return { scratch, work, run, filesDirectory, resultsFile };
     } catch (error) {
       if (resultsFile !== undefined) closeSync(resultsFile);
       throw error;
+    }
+  }
+
+  /** Creates the working directory, with the files that were sent. */
+  async #fill(scratch: string, work: WorkDirectory, { readSent }: ExecutorHooks): Promise<void> {
+    try {
+      mkdirSync(work.path);
+      this.#scratches.handOver(work.path);
+      const options = { owner: this.#user, time: ENTRY_TIME };
+      work.sent = await unpackFolder(readSent?.() ?? [], work.path, options);
+    } finally {
+      this.#scratches.handOver(scratch);
     }
   }
 
@@ -220,7 +245,9 @@ export class ExecExecutor implements Executor {
       launchers: sandbox === undefined ? this.#launchers : this.#launchers.within(sandbox, scratch),
       onFinished: () => {
         this.#running.delete(attempt);
-        const removed = this.#scratches.remove(scratch);
+        const remove = (): Promise<void> => this.#scratches.remove(scratch);
+        // An attempt that is stopped early may still be unpacking.
+        const removed = plan.filled?.then(remove, remove) ?? remove();
         this.#scratchWatch.delete(scratch, removed);
       },
     });

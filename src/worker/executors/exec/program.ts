@@ -17,6 +17,7 @@ import { TEMPORARY_VARIABLE } from '../executor.ts';
 import { toWorkflowVariables } from '../results.ts';
 import { toTraceVariables } from '../trace-variables.ts';
 import { LEASE_VARIABLE, type Watchdog } from '../watchdog.ts';
+import type { SentSizes } from '../work-directory.ts';
 import type { ExecUser } from './exec-user.ts';
 import type { Program } from './launcher.ts';
 import type { AttemptCgroup } from './limits.ts';
@@ -75,10 +76,18 @@ export function containsNul({ argv, env, cwd }: ExecRun, variables: Variables): 
   return [...argv, ...namesAndValues, cwd ?? ''].some((text) => text.includes('\0'));
 }
 
+export interface WorkDirectory {
+  readonly path: string;
+  /** Empty until the directory has been filled, which is before the program starts. */
+  sent: SentSizes;
+}
+
 /** What the executor has put on disk for an attempt. */
 export interface Workspace {
   /** The attempt's temporary directory. */
   readonly scratch: string;
+  /** The attempt's own working directory inside `scratch`, or null if the task needs none. */
+  readonly work: WorkDirectory | null;
   /** The task's `run`, with its references to secrets and files filled in. */
   readonly run: ExecRun;
   /** The directory with the files of a service, or null if there are none. */

@@ -50,18 +50,23 @@ export class ScratchDirectories {
   /**
    * Creates a directory with mode 0700, and returns its path. Throws the system's error. `fill` is
    * called while the worker still owns the directory. Once the programs' user owns it, any program
-   * could replace the directory with a link.
+   * could replace the directory with a link. With `isFilledLater`, the caller must call `handOver`.
    */
-  create(fill: (path: string) => void = () => {}): string {
+  create(fill: (path: string) => void = () => {}, { isFilledLater = false } = {}): string {
     const path = mkdtempSync(join(this.#parent, `${this.#prefix}${OWN_PROCESS_KEY}-`));
     try {
       fill(path);
-      if (this.#user !== null) lchownSync(path, this.#user.uid, this.#user.gid);
+      if (!isFilledLater) this.handOver(path);
     } catch (error) {
       void this.remove(path);
       throw error;
     }
     return path;
+  }
+
+  /** Gives a directory to the programs' user. */
+  handOver(path: string): void {
+    if (this.#user !== null) lchownSync(path, this.#user.uid, this.#user.gid);
   }
 
   /** Writes files that only the program's user can read. Call it from the `fill` of `create`. */

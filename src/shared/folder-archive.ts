@@ -1,0 +1,243 @@
+/**
+ * A folder as a tar archive, in which tasks get their files and return their output.
+ *
+ * Such an archive has files, folders and symbolic links. It keeps the executable bit, but no owner
+ * and no time, so equal files give equal bytes.
+ *
+ * An archive may come from anybody, and root may unpack it. Three rules keep everything inside the
+ * target folder:
+ *
+ * 1. A path is relative, and has no `..`.
+ * 2. An entry never replaces another, and its parents are folders that this unpacking has created.
+ *    So nothing is written through a link.
+ * 3. The target of a link is relative, and has `..` only at its beginning, and at most as often as
+ *    the link has parents. `a/../b` is refused, because `a` may be a link to the top.
+ */
+import {
+  closeSync,
+  constants,
+  fchownSync,
+  futimesSync,
+  lchownSync,
+  mkdirSync,
+  openSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
+import { lstat, open, readlink } from 'node:fs/promises';
+import { join, posix } from 'node:path';
+import type { Readable } from 'node:stream';
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { createArchive, type Header, type NewEntry, readEntries } from './tar.ts';
+
+/** An entry breaks a rule of the format. Trying again does not help. */
+export class InvalidEntryError extends Error {}
+
+/** `path` is relative, and separated by slashes. */
+export type FolderEntry = { readonly path: string } & (
+  | { readonly type: 'directory' }
+  | { readonly type: 'symlink'; readonly target: string }
+  | {
+      readonly type: 'file';
+      readonly size: number;
+      readonly isExecutable: boolean;
+      /** Valid until the next entry is requested. */
+      readonly content: Uint8Array | AsyncIterable<Uint8Array>;
+    }
+);
+export type FolderEntries = AsyncIterable<FolderEntry> | Iterable<FolderEntry>;
+
+/** The time of every entry. It is later than 1980, because zip refuses older files. */
+export const ENTRY_TIME: Date = new Date('2000-01-01T00:00:00Z');
+
+/** Unpacking lets other work run after this many writes, each of at most `WRITE_BYTES`. */
+const WRITES_PER_TURN = 16;
+const WRITE_BYTES = 256 << 10;
+
+/** Applies the rules 1 and 3. */
+function checkEntry(entry: FolderEntry): FolderEntry {
+  const { path } = entry;
+  const names = path.split(process.platform === 'win32' ? /[/\\]/ : '/');
+  if (path.includes('\0') || names.some((name) => name === '' || name === '..'))
+    throw new InvalidEntryError(`the path ${JSON.stringify(path)} leads out of the folder`);
+
+  if (entry.type === 'symlink' && !staysInside(entry.target, names.length - 1))
+    throw new InvalidEntryError(`${path} is a link to ${entry.target}, which may leave the folder`);
+  return entry;
+}
+
+function staysInside(target: string, parents: number): boolean {
+  if (target === '' || target.startsWith('/') || target.includes('\0')) return false;
+  const names = target.split('/').filter((name) => name !== '.' && name !== '');
+  const upward = names.lastIndexOf('..') + 1;
+  return upward <= parents && names.slice(0, upward).every((name) => name === '..');
+}
+
+/**
+ * Yields an entry for each of these paths in `directory`. A folder's entry does not include its
+ * content. A link is not followed, unless it is among the parents in a path.
+ */
+export async function* readFromDisk(
+  directory: string,
+  paths: Iterable<string>,
+): AsyncGenerator<FolderEntry> {
+  for (const path of paths) {
+    const source = join(directory, path);
+    const stats = await lstat(source);
+    if (stats.isDirectory()) yield { path, type: 'directory' };
+    else if (stats.isSymbolicLink())
+      yield { path, type: 'symlink', target: await readlink(source) };
+    else if (stats.isFile()) yield* readFile(source, path);
+    else throw new InvalidEntryError(`${path} is neither a file, a folder nor a link`);
+  }
+}
+
+/** Yields the one entry of a regular file, and closes the file afterwards. */
+export async function* readFile(source: string, path: string): AsyncGenerator<FolderEntry> {
+  // Somebody may have replaced the file with a link or a pipe by now.
+  const file = await open(source, constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK);
+  try {
+    const stats = await file.stat();
+    if (!stats.isFile()) throw new InvalidEntryError(`${path} is not a regular file`);
+
+    const { size, mode } = stats;
+    async function* readContent(): AsyncGenerator<Uint8Array> {
+      for (let offset = 0; offset < size;) {
+        const chunk = Buffer.allocUnsafe(Math.min(size - offset, WRITE_BYTES));
+        const { bytesRead } = await file.read(chunk, 0, chunk.length, offset);
+        if (bytesRead === 0) throw new Error(`${path} has changed while it was read`);
+        offset += bytesRead;
+        yield chunk.subarray(0, bytesRead);
+      }
+    }
+    yield { path, type: 'file', size, isExecutable: (mode & 0o100) !== 0, content: readContent() };
+  } finally {
+    await file.close();
+  }
+}
+
+/** The user and group that unpacked entries belong to. */
+export interface Owner {
+  readonly uid: number;
+  readonly gid: number;
+}
+
+/** Returns the archive of these entries. The stream fails with the first error. */
+export async function packFolder(
+  entries: FolderEntries,
+  { uid, gid }: Owner = { uid: 0, gid: 0 },
+): Promise<Readable> {
+  const { stream, add, end } = await createArchive();
+  const fill = async (): Promise<void> => {
+    for await (const entry of entries) await add({ ...toTarEntry(checkEntry(entry)), uid, gid });
+    end();
+  };
+  // The reader gets the error, even if it begins to read only afterwards.
+  stream.on('error', () => {});
+  fill().catch((error: Error) => stream.destroy(error));
+  return stream;
+}
+
+function toTarEntry(entry: FolderEntry): NewEntry {
+  const common = { name: entry.path, type: entry.type, mtime: ENTRY_TIME, mode: toMode(entry) };
+  if (entry.type === 'file') return { ...common, size: entry.size, content: entry.content };
+  return entry.type === 'symlink' ? { ...common, linkname: entry.target } : common;
+}
+
+const toMode = (entry: FolderEntry): number =>
+  entry.type === 'file' && !entry.isExecutable ? 0o644 : 0o755;
+
+/** Yields the entries of an archive that is not compressed, such as one from `tar -c .`. */
+export async function* readFolder(archive: Readable): AsyncGenerator<FolderEntry> {
+  for await (const { header, content } of readEntries(archive)) {
+    const path = header.name.replace(/(?<=^|\/)\.(\/|$)/g, '').replace(/(?<=.)\/$/, '');
+    const isTop = path === '' && header.type === 'directory';
+    if (!isTop) yield checkEntry(toFolderEntry(path, header, content));
+  }
+}
+
+function toFolderEntry(
+  path: string,
+  { type, size, mode, linkname }: Header,
+  content: AsyncIterable<Uint8Array>,
+): FolderEntry {
+  if (type === 'directory') return { path, type };
+  if (type === 'symlink') return { path, type, target: linkname ?? '' };
+  if (type === 'file') return { path, type, size, isExecutable: (mode & 0o100) !== 0, content };
+  const kind = type === 'link' ? 'hard link' : type;
+  throw new InvalidEntryError(`${path} is a ${kind}, and not a file, a folder or a symbolic link`);
+}
+
+/** Applies rule 2. Yields each folder once, before its content, even if `entries` leaves it out. */
+export async function* withParents(entries: FolderEntries): AsyncGenerator<FolderEntry> {
+  const types = new Map<string, FolderEntry['type']>([['.', 'directory']]);
+
+  function* add(entry: FolderEntry): Generator<FolderEntry> {
+    const known = types.get(entry.path);
+    if (known === 'directory' && entry.type === 'directory') return;
+    if (known !== undefined)
+      throw new InvalidEntryError(`${entry.path} is in the archive twice, or as a folder too`);
+
+    yield* add({ path: posix.dirname(entry.path), type: 'directory' });
+    types.set(entry.path, entry.type);
+    yield entry;
+  }
+
+  for await (const entry of entries) yield* add(checkEntry(entry));
+}
+
+export interface UnpackOptions {
+  /** Default: this process's user. */
+  readonly owner?: Owner | null;
+  /** The modification time of the files. Default: now. */
+  readonly time?: Date;
+  readonly signal?: AbortSignal;
+}
+
+/**
+ * Writes the entries into `directory`, which must be empty, and which nobody else may change
+ * meanwhile. Returns the size of each file by its path. After an error, the caller must clean up.
+ *
+ * PERF: a folder has thousands of small files, for which asynchronous calls cost several times as
+ * much CPU. So the calls are synchronous, and the event loop gets its turn between them.
+ */
+export async function unpackFolder(
+  entries: FolderEntries,
+  directory: string,
+  { owner, time, signal }: UnpackOptions = {},
+): Promise<Map<string, number>> {
+  const sizes = new Map<string, number>();
+  let writes = 0;
+  const pace = (): Promise<void> | undefined => {
+    signal?.throwIfAborted();
+    return ++writes % WRITES_PER_TURN === 0 ? nextTurn() : undefined;
+  };
+
+  for await (const entry of withParents(entries)) {
+    await pace();
+    const path = join(directory, entry.path);
+    if (entry.type !== 'file') {
+      if (entry.type === 'directory') mkdirSync(path, toMode(entry));
+      else symlinkSync(entry.target, path);
+      if (owner) lchownSync(path, owner.uid, owner.gid);
+      continue;
+    }
+
+    const file = openSync(path, 'wx', toMode(entry));
+    try {
+      const { content } = entry;
+      for await (const chunk of content instanceof Uint8Array ? [content] : content) {
+        for (let offset = 0; offset < chunk.length; offset += WRITE_BYTES) {
+          writeFileSync(file, chunk.subarray(offset, offset + WRITE_BYTES));
+          await pace();
+        }
+      }
+      if (owner) fchownSync(file, owner.uid, owner.gid);
+      if (time) futimesSync(file, time, time);
+    } finally {
+      closeSync(file);
+    }
+    sizes.set(entry.path, entry.size);
+  }
+  return sizes;
+}

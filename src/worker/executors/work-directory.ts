@@ -1,0 +1,22 @@
+/**
+ * A task that brings its files runs in a *working directory* that belongs to one attempt. A program
+ * has that directory inside its scratch directory, and a container has it at a fixed path.
+ *
+ * Every file that was sent has the same time, long ago. A program that rewrites such a file changes
+ * its time, which is how the worker tells output from input without reading either.
+ */
+import { ENTRY_TIME } from '../../shared/folder-archive.ts';
+
+/** The name of the working directory in a program's scratch directory. */
+export const WORK_DIRECTORY = 'work';
+export const CONTAINER_WORK_DIRECTORY = '/quorate-work';
+
+/** The size of each file that was sent, by its path in the working directory. */
+export type SentSizes = ReadonlyMap<string, number>;
+
+/** Whether this file of the working directory was sent, and has not been rewritten since. */
+export const isAsSent = (
+  sent: SentSizes,
+  path: string,
+  { size, mtime }: { readonly size: number; readonly mtime: Date },
+): boolean => sent.get(path) === size && mtime.getTime() === ENTRY_TIME.getTime();

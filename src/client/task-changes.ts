@@ -85,10 +85,10 @@ export class TaskChanges<Name extends string, Work extends AnyWork> extends Task
 
   /**
    * Runs a failed or cancelled task again, with all of its attempts restored. For a pending task,
-   * it ends the backoff. For a workflow or array, it reruns the tasks that did not succeed.
+   * it ends the backoff. For a workflow or array, it retries the tasks that did not succeed.
    *
-   * The response lists the tasks that ended because of this task. Pass `dependents: true` to rerun
-   * those tasks too.
+   * The response lists the tasks that ended because of this task, such as its failed parent. Pass
+   * `dependents: true` to retry those tasks too.
    *
    * A handler continues after the steps that it has finished. With `fresh: true`, the handler loses
    * its steps, checkpoints and signals and gets new idempotency keys, so its side effects will
@@ -99,8 +99,10 @@ export class TaskChanges<Name extends string, Work extends AnyWork> extends Task
    * or to `keep` their values. The choice also applies to children and to the members of a
    * workflow.
    *
-   * If a member with `ranAndFailed` or `always` has run after a workflow's failure, it may have
-   * undone the work of other members. The retry is then rejected, unless you pass `afterRollback`.
+   * The order may have been refunded if a task with `ranAndFailed` or `always` has run after the
+   * failure, or if a child's parent no longer waits for it. The retry is then rejected, unless you
+   * pass `afterRollback`. It is also rejected if a newer task has the same unique key with `coalesce`
+   * or `replace`. Use `rerun` for such a task.
    * @throws QuorateError taskNotFound; taskFinished if it has succeeded; taskNotFinished while it
    * is being cancelled; retryRejected, and what `submit` throws.
    */
@@ -195,8 +197,8 @@ export class TaskChanges<Name extends string, Work extends AnyWork> extends Task
    * group, pass the group's `fingerprint` and `dependents: true`.
    *
    * A child task is left out, and counts as rejected, if one of its ancestors no longer waits for
-   * it, for example because the parent has refunded the order. `retry` still runs such a child.
-   * Of the tasks that share a unique key with `coalesce` or `replace`, only the newest can run.
+   * it, for example because the parent has refunded the order. Only `retry` with `afterRollback`
+   * runs such a child. Of the tasks that share a unique key with `coalesce` or `replace`, only the newest can run.
    * With `dryRun`, the call changes nothing, and reports how many tasks match and which of them
    * would be left out. A dry run does not predict a full queue or a unique key that is taken.
    * @throws QuorateError invalidRequest if the filter is empty, has an undefined field, or matches

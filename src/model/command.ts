@@ -79,10 +79,10 @@ type CommandBody =
       readonly taskId: TaskId;
       readonly dependents?: true;
       readonly fresh?: true;
-      /** Refuses a child for which an ancestor no longer waits. A bulk retry sets this. */
+      /** Refuses a child for which an ancestor no longer waits. */
       readonly unlessGivenUp?: true;
       readonly abortedSteps?: AbortedStepsChoice;
-      /** Continues a workflow although a rollback or cleanup has run after its failure. */
+      /** Retries the task although a rollback or cleanup has run after its failure. */
       readonly afterRollback?: true;
     }
   | {

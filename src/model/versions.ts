@@ -154,6 +154,8 @@ export const RULES = {
   sharedErrors: 12,
   /** The input and the result of a task may be compressed with zstd. */
   zstdPayloads: 12,
+  /** A rollback outside the workflow of a failed task also stands in the way of that task's retry. */
+  separateRollbacks: 12,
 } as const satisfies Record<string, number>;
 
 export type Rule = keyof typeof RULES;

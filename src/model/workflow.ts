@@ -42,6 +42,8 @@ export const RETRY_GRACE_MS = 60_000;
 
 /** A refusal names this flag, by which the dashboard knows that it can offer the choice. */
 export const AFTER_ROLLBACK_FLAG = '--after-rollback';
+/** The last sentence of a refusal begins like this if it names a command that overrides the refusal. */
+export const OVERRIDE_ADVICE = 'To run it anyway: ';
 
 export const NO_LINKS: TaskLinks = { dependsOn: [] };
 /**
@@ -133,6 +135,10 @@ export const needsSuccess = (on: Condition): boolean =>
   on === 'succeeded' || on === 'succeededOrSkipped';
 /** If several dependencies of a task have such a condition, only one of them has to be met. */
 export const needsFailure = (on: Condition): boolean => on === 'failed' || on === 'ranAndFailed';
+
+/** A task with such a condition may undo the work that came before its dependency's failure. */
+export const ROLLBACK_CONDITIONS: readonly Condition[] = ['ranAndFailed', 'always'];
+export const isRollbackCondition = (on: Condition): boolean => ROLLBACK_CONDITIONS.includes(on);
 
 /** Whether a dependency that has ended in this way satisfies the condition `on`. */
 export function isMet(on: Condition, { outcome, hasRun, isAllowed }: Ending): boolean {

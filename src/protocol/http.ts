@@ -135,7 +135,7 @@ const TaskQuerySchema = Query({
 });
 const AfterRollback = Type.Boolean({
   description:
-    'Continues a workflow although a member with `ranAndFailed` or `always` has run after the failure, and may have undone the work of other members',
+    'Retries although a task with `ranAndFailed` or `always` has run after the failure, and may have undone earlier work. A retry by id then also runs a child on which its parent has given up',
 });
 
 /** The fields with which a bulk change selects its tasks. */

@@ -289,8 +289,8 @@ export class Workload {
           await this.client.retry(id);
         } catch (error) {
           const { code } = error as QuorateError;
-          if (!['taskFinished', 'taskNotFinished', 'taskNotFound', 'uniqueConflict'].includes(code))
-            throw error;
+          const expected = ['taskFinished', 'taskNotFinished', 'taskNotFound', 'uniqueConflict'];
+          if (!expected.includes(code) && !isOutdated(error)) throw error;
         }
       });
       this.#submitExclusive(random);
@@ -731,6 +731,7 @@ export class Workload {
         } catch (error) {
           if (
             !isRejection(error, chosen.request) &&
+            !isOutdated(error) &&
             (!(error instanceof QuorateError) ||
               !['taskFinished', 'taskNotFinished', 'taskNotFound'].includes(error.code))
           )
@@ -1067,6 +1068,10 @@ function getErrorCode(error: unknown): string | null {
   if (error instanceof QuorateError) return error.code;
   return error instanceof WaitTimeoutError ? 'waitTimeout' : null;
 }
+
+/** A retry is refused if a newer task has replaced the task. */
+const isOutdated = (error: unknown): boolean =>
+  error instanceof QuorateError && /newer task \S+ has the same unique key/.test(error.message);
 
 const isRejection = (error: unknown, request: TaskRequest | null): boolean =>
   error instanceof QuorateError && request !== null && mayReject(request, error.code);

@@ -258,11 +258,12 @@ class QuorateClient:
     ) -> Task:
         """Runs a failed or cancelled task again, with all of its attempts restored.
 
-        For a pending task, this ends the backoff. For a workflow or array, it reruns the tasks that
+        For a pending task, this ends the backoff. For a workflow or array, it retries the tasks that
         did not succeed. With `dependents`, the tasks that ended because of this task run again too.
         With `fresh`, the task loses its checkpoints and steps, so its side effects will happen again.
         `aborted_steps` says what to do with a step that returned after a cancel had aborted it.
-        With `after_rollback`, a workflow continues although a rollback or cleanup has run after its failure.
+        With `after_rollback`, the task runs although a rollback or cleanup has followed its failure,
+        or although its parent has given up on it.
 
         Raises the errors of `submit`, and QuorateError: taskNotFound, taskNotFinished, retryRejected.
         If the task has succeeded, the code is taskFinished.

@@ -116,7 +116,7 @@ export const command = (): Command =>
   createBulkCommand(RETRY)
     .option(
       '--dependents',
-      "also rerun the tasks outside the task's workflow that ended because of it, and the tasks that succeeded after it because its failure was allowed",
+      "also retry the parents and the tasks outside the task's workflow that ended because of it, and the tasks that succeeded after it because its failure was allowed",
     )
     .option(
       '--fresh',
@@ -132,7 +132,7 @@ export const command = (): Command =>
     )
     .option(
       AFTER_ROLLBACK_FLAG,
-      'continue a workflow although a member with ranAndFailed or always has run after the failure. The members that have succeeded do not run again, even if that member has undone their work',
+      'retry although a task with ranAndFailed or always has run after the failure, or although the parent of a child that you name has given up on it. Work that has succeeded does not run again, even if it has been undone',
     )
     .hook('preAction', (retry) => {
       if (retry.opts()['fresh'] === true)

@@ -76,7 +76,6 @@ export function Workflow({ id, query, scope }: DetailProps) {
           </ActionButton>
         )}
       </div>
-      <ErrorMessage error={act.error} />
       <RollbackChoice
         error={act.error}
         retry={() => act.run(() => write('retryTask', { params, query: { afterRollback: true } }))}

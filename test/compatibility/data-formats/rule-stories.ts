@@ -74,6 +74,14 @@ function stopHalfway(member: ReturnType<typeof job>, startedId: string): void {
   cluster.run('w:a').run(startedId).end('w:a', 'failed').end(startedId, 'cancelled');
 }
 
+/** `ship` has failed, and a refund that was submitted by itself is running. */
+const beginRefund = () =>
+  new RetryStory()
+    .start('ship')
+    .accepts(add(after(job('refund'), 'ship', 'ranAndFailed')))
+    .end('ship', 'failed')
+    .run('refund');
+
 export const RULE_STORIES: Partial<Record<Rule, Record<string, () => unknown>>> = {
   confirmedMismatches: {
     strikes() {
@@ -225,6 +233,10 @@ export const RULE_STORIES: Partial<Record<Rule, Record<string, () => unknown>>> 
       cluster.run('w:charge').end('w:charge', 'succeeded').run('w:ship').end('w:ship', 'failed');
       cluster.run('w:refund').end('w:refund', 'succeeded').apply(retry('w'));
     },
+  },
+
+  separateRollbacks: {
+    running: () => beginRefund().apply(retry('ship')),
   },
 
   deletedDescendants: {

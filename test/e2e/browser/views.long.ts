@@ -529,6 +529,7 @@ t.test('a retry after a rollback is refused, and then offered', async (t) => {
     const { page } = await openPage(browser, `${managers[0]}/${path}`);
     await page.getByRole('button', { name: 'Retry', exact: true }).click();
     await page.getByRole('button', { name: 'Retry despite the rollback' }).click();
+    t.notMatch(await page.getByRole('alert').allInnerTexts().then(String), /--|quorate |SDK/);
     await page.getByRole('button', { name: 'are you sure' }).click();
     await waitFor('the retry', async () => (await client.getTask(id)).state === 'succeeded');
     t.equal((await client.getTask(`${id}:ship`)).state, 'succeeded');

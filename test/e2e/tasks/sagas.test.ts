@@ -100,7 +100,9 @@ t.test('a bulk retry does not ship a refunded order, and completes a late undoin
   t.match((await cluster.cli('tasks', 'seat')).stdout, containing('failed (undone)'));
 
   const [parcel] = await client.listTasks({ handler: 'ship', limit: 1 });
-  await cluster.cli('retry', parcel?.id ?? '');
+  const refused = await cluster.cli('retry', parcel?.id ?? '');
+  t.match(refused.stderr, containing('quorate retry --after-rollback'));
+  await cluster.cli('retry', '--after-rollback', parcel?.id ?? '');
   await waitFor('the parcel that was retried by id', () => effects.includes('ship') || null);
 });
 

@@ -59,6 +59,7 @@ export const SUBJECTS: readonly Subject[] = [
       'src/cluster/commands/workflows/retry.ts',
       'src/cluster/commands/steps/rate-limits.ts',
       'src/manager/api/handlers/bulk/retry.ts',
+      'src/manager/api/handlers/tasks/retry-check.ts',
       'src/worker/executors/handler/steps/backoffs.ts',
       'src/worker/executors/handler/steps/retries.ts',
     ],

@@ -11,7 +11,7 @@ async function start(t: Test, handlers: Handlers) {
   return { cluster, client: cluster.client };
 }
 
-t.test('only a retry by id runs the old input of a debounced task last', async (t) => {
+t.test('only a rerun runs the old input of a debounced task last', async (t) => {
   const inputs: unknown[] = [];
   let isDown = true;
   const { cluster, client } = await start(t, {
@@ -32,7 +32,8 @@ t.test('only a retry by id runs the old input of a debounced task last', async (
   await cluster.advance('10s');
   t.same(inputs, ['new']);
 
-  await client.retry(id);
+  await t.rejects(client.retry(id), { code: 'retryRejected' });
+  await client.rerun(id);
   await cluster.advance('10s');
   t.same(inputs, ['new', 'old']);
 });

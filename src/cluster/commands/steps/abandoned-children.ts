@@ -1,7 +1,7 @@
 /*
  * Suppose that a parent charges a card, its child `ship` fails, and the parent refunds the money.
  * The child is now a failed task like any other, but running it would ship a refunded order. So a
- * bulk retry leaves a child out if one of its ancestors has given up on it.
+ * child is not retried if one of its ancestors has given up on it.
  *
  * The search goes up from the child, and asks each parent whether it still waits for the task below
  * it, or would wait again after a plain retry. A parent need not wait for a task with `allowFailure`,
@@ -14,13 +14,15 @@
 import type { TaskId } from '../../../model/ids.ts';
 import { getUndoState, hasUndoBegun } from '../../../model/steps/undo.ts';
 import type { Task } from '../../../model/task.ts';
-import { shell } from '../../../model/text/shell.ts';
 import { hasRule } from '../../../model/versions.ts';
 import { findTaskOrRemains, type Reader } from '../../queries/workflows/workflows.ts';
+import { adviseAfterRollback } from '../tasks/retry-checks.ts';
+import { findForcedDescendant } from './forced-descendants.ts';
 import { findRetryObstacle, isPastDeadline, listReopenedChildren } from './manual-retry.ts';
 import { isCancelled } from './waits.ts';
 
-type Retry = 'plain' | 'fresh' | null;
+/** afterRepair: the user may be repairing the children that stand in the way of the task's retry. */
+type Retry = 'plain' | 'fresh' | 'afterRepair' | null;
 
 export interface WorkflowToCheck {
   readonly id: TaskId;
@@ -42,7 +44,7 @@ export function findWorkflowToCheck(task: Task, fresh: boolean): WorkflowToCheck
 /**
  * Returns the nearest ancestor that has given up on the children in this workflow. Returns null if
  * there is no such ancestor, or if the workflow does not hold the children of a handler.
- * `getRetry` says whether and how the same bulk retry is about to retry a task.
+ * `getRetry` says whether and how the same call is about to retry a task.
  */
 export function findAncestorThatGaveUp(
   reader: Reader,
@@ -76,9 +78,20 @@ const hasNewHistory = ({ status: { history } }: Task, workflow: Task): boolean =
 
 function hasStoppedWaiting(reader: Reader, parent: Task, workflow: Task, retry: Retry): boolean {
   if (hasNewHistory(parent, workflow)) return true;
-  const staysCancelled = parent.status.state === 'cancelled' && retry === null;
+  if (retry === 'afterRepair' && awaitsRepairOfChild(reader, parent, workflow.id)) return false;
+  const staysCancelled = parent.status.state === 'cancelled' && retry !== 'plain';
   if (retry === 'fresh' || staysCancelled) return true;
   return !waitsFor(reader, parent, workflow.id);
+}
+
+/** Whether a retry of the parent would be refused with the advice to deal with a child first. */
+function awaitsRepairOfChild(reader: Reader, parent: Task, workflowId: TaskId): boolean {
+  const { state } = parent.status;
+  if ((state !== 'failed' && state !== 'cancelled') || hasUndoBegun(parent)) return false;
+  return (
+    listReopenedChildren(reader, parent).includes(workflowId) &&
+    (findRetryObstacle(reader, parent) ?? findForcedDescendant(reader, parent)) !== null
+  );
 }
 
 /** Whether the parent is undone or being undone, or has started afresh, as it may after an undoing. */
@@ -91,10 +104,10 @@ function hasDiscardedWork(parent: Task, workflow: Task): boolean {
   return retriedAt > workflow.submitted.at && !hasOnlyContinued;
 }
 
-/** The reason for leaving a child out, followed by advice. `ancestorId` may be kept secret. */
+/** The reason for refusing a child, followed by advice. `ancestorId` may be kept secret. */
 export function describeGivenUp(childId: TaskId, ancestorId: TaskId | null): string {
   const ancestor = ancestorId === null ? 'one of its ancestors' : `its ancestor ${ancestorId}`;
-  return `${ancestor} no longer waits for it, and may have undone or replaced its work, so a bulk retry leaves it out. To run it anyway: ${shell`quorate retry ${childId}`}`;
+  return `${ancestor} no longer waits for it, and may have undone or replaced its work. ${adviseAfterRollback(childId)}`;
 }
 
 /** Whether the parent waits for these children now, or would wait after a plain retry. */

@@ -23,9 +23,8 @@
  *
  * If the handler has acted on a cancel, a retry withdraws only the errors inside `nonCancellable`.
  *
- * A bulk retry asks `abandoned-children.ts` whether the ancestors of each child still wait for it.
- * The leader asks during its search and before each slice, and `apply` asks again for a command
- * with `unlessGivenUp`.
+ * Before the retry of a child, the leader asks `abandoned-children.ts` whether the child's ancestors
+ * still wait for it. `apply` asks again for a command with `unlessGivenUp`.
  */
 
 import type { TaskId } from '../../../model/ids.ts';

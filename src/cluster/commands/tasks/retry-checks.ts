@@ -18,7 +18,7 @@ import { RECORD_LOST, type Task, type TaskSpec } from '../../../model/task.ts';
 import { withStatus } from '../../../model/tasks/spec.ts';
 import { shell } from '../../../model/text/shell.ts';
 import { hasRule } from '../../../model/versions.ts';
-import { dependencyId } from '../../../model/workflow.ts';
+import { AFTER_ROLLBACK_FLAG, dependencyId, OVERRIDE_ADVICE } from '../../../model/workflow.ts';
 import { listOpenChildren } from '../../queries/steps/history.ts';
 import { findAwaited } from '../../queries/tasks/awaited-tasks.ts';
 import { findTaskOrRemains, type Reader } from '../../queries/workflows/workflows.ts';
@@ -59,6 +59,9 @@ export const rejected = (taskId: TaskId, reason: string): TaskRefusal => ({
   taskId,
   reason,
 });
+
+export const adviseAfterRollback = (id: TaskId): string =>
+  `${OVERRIDE_ADVICE}${shell`quorate retry ${AFTER_ROLLBACK_FLAG} ${id}`} (afterRollback in the SDK)`;
 
 /** Returns why a finished task cannot be reopened, or null. */
 export function checkRetry(

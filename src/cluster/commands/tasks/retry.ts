@@ -32,7 +32,8 @@ import {
 } from '../steps/abandoned-children.ts';
 import { endChildren, endStepBackoff, isCancelled } from '../steps/waits.ts';
 import { retryMembers, selectMembers } from '../workflows/retry.ts';
-import { checkRollback } from '../workflows/rollbacks.ts';
+import { findRollbackId, rejectAfterRollback, runsWorkAgain } from '../workflows/rollbacks.ts';
+import { findOutermost, findSeparateRollback, toRoot } from '../workflows/separate-rollbacks.ts';
 import { recheckJoins } from '../workflows/unique-keys.ts';
 import { requeue } from './create.ts';
 import { reopen } from './reopen.ts';
@@ -75,9 +76,8 @@ export function retryTask(context: ApplyContext, command: CommandOf<'retry'>): O
   if (task === null) return { code: 'taskNotFound', taskId: id };
   if (fresh && task.options.kind === 'workflow')
     return rejected(id, 'a workflow has no checkpoints: start its tasks afresh instead');
-  const rolledBack =
-    hasRule(state, 'retriesAfterRollback') && checkRollback(context, task, command);
-  if (rolledBack) return rolledBack;
+  const rollbackId = findKnownRollback(context, task, command);
+  if (rollbackId !== null) return rejectAfterRollback(command, rollbackId);
 
   if (unfinished !== undefined) {
     // If the request is repeated, the task has already been retried, and may have new checkpoints.
@@ -105,6 +105,21 @@ export function retryTask(context: ApplyContext, command: CommandOf<'retry'>): O
   if (rejection !== null) return rejection;
   retryMembers(context, id, selectMembers(task), { dependents, abortedSteps });
   return { code: 'ok', revision: index };
+}
+
+/** The leader has searched for rollbacks too, but one may have begun since then. */
+function findKnownRollback(
+  context: ApplyContext,
+  task: Task,
+  command: CommandOf<'retry'>,
+): TaskId | null {
+  const { state } = context;
+  if (command.afterRollback || !runsWorkAgain(task, command)) return null;
+
+  const memberId = hasRule(state, 'retriesAfterRollback') && findRollbackId(context, task, command);
+  if (memberId) return memberId;
+  if (!hasRule(state, 'separateRollbacks')) return null;
+  return findSeparateRollback(context, toRoot(findOutermost(context, task)));
 }
 
 /**

@@ -10,19 +10,25 @@
  * Rules: docs/guides/workflows.md.
  */
 
-import type { CommandOf, Outcome } from '../../../model/command.ts';
+import type { CommandOf, Rejection } from '../../../model/command.ts';
 import type { TaskId } from '../../../model/ids.ts';
 import type { Condition, Task } from '../../../model/task.ts';
 import {
-  AFTER_ROLLBACK_FLAG,
   conditionOf,
   getEnding,
   getTally,
   isComplete,
+  ROLLBACK_CONDITIONS,
   workflowOf,
 } from '../../../model/workflow.ts';
 import { findTaskOrRemains, listMembers, type Reader } from '../../queries/workflows/workflows.ts';
-import { listDependencyIds, onlyUndoes, rejected } from '../tasks/retry-checks.ts';
+import {
+  adviseAfterRollback,
+  listDependencyIds,
+  onlyUndoes,
+  rejected,
+  type StepChoices,
+} from '../tasks/retry-checks.ts';
 
 interface Rollback {
   readonly id: TaskId;
@@ -30,12 +36,10 @@ interface Rollback {
   readonly reactions: ReadonlySet<TaskId>;
 }
 
-/** Refuses a retry that would continue a workflow after its rollback, or returns null. */
-export function checkRollback(
-  reader: Reader,
-  task: Task,
-  command: CommandOf<'retry'>,
-): Extract<Outcome, { code: 'retryRejected' | 'deadlineExceeded' }> | null {
+type Retry = CommandOf<'retry'>;
+
+/** Returns the member whose run forbids this retry of a workflow or of its member, or null. */
+export function findRollbackId(reader: Reader, task: Task, command: Retry): TaskId | null {
   if (command.afterRollback || !runsWorkAgain(task, command)) return null;
 
   // An element of an array is retried through its array.
@@ -45,21 +49,25 @@ export function checkRollback(
   const rollback = findCachedRollback(reader, workflow);
   const retriesAllFailures = command.dependents && workflowOf(workflow)?.failFast;
   if (rollback === null || (rollback.reactions.has(member.id) && !retriesAllFailures)) return null;
+  return rollback.id;
+}
 
-  // A limited token may not be allowed to see the other members.
-  const name = command.scope === undefined ? rollback.id : 'a rollback or cleanup';
+export function rejectAfterRollback({ taskId, scope }: Retry, rollbackId: TaskId): Rejection {
+  // A limited token may not be allowed to see the other tasks.
+  const name = scope === undefined ? rollbackId : 'a rollback or cleanup';
   return rejected(
-    task.id,
-    `${name} has run after the failure, and may have undone the work of members that a retry does not repeat. If that work still exists, or if the retried members do not need it, retry with ${AFTER_ROLLBACK_FLAG} (afterRollback in the SDK). Otherwise, submit the workflow again`,
+    taskId,
+    `${name} has run after the failure, and may have undone work that a retry does not repeat. Unless that work still exists, or is not needed, submit all the tasks again. ${adviseAfterRollback(taskId)}`,
   );
 }
 
-function runsWorkAgain(task: Task, command: CommandOf<'retry'>): boolean {
+export function runsWorkAgain(task: Task, choices: StepChoices): boolean {
   if (task.status.finishedAt === null) return task.options.kind === 'workflow';
-  return !isComplete(task) && !onlyUndoes(task, command);
+  return !isComplete(task) && !onlyUndoes(task, choices);
 }
 
-function findParent(reader: Reader, { own, submitted }: Task): Task | null {
+/** The workflow or array of which the task is a member. */
+export function findParent(reader: Reader, { own, submitted }: Task): Task | null {
   const parent = own.links?.parent && findTaskOrRemains(reader, own.links.parent);
   // A workflow that is younger than its member has only reused the id.
   return parent && parent.submitted.revision <= submitted.revision ? parent : null;
@@ -81,7 +89,7 @@ function findCachedRollback(reader: Reader, workflow: Task): Rollback | null {
 function findRollback(reader: Reader, workflow: Task): Rollback | null {
   const members = [...listMembers(reader, workflow, 0)].flatMap(({ task }) => task ?? []);
   const rollbacks = members
-    .filter((task) => hasCondition(task, ['ranAndFailed', 'always']))
+    .filter((task) => hasCondition(task, ROLLBACK_CONDITIONS))
     .filter((task) => hasBegun(reader, task) || hasAttemptSince(reader, task, 0));
   const reactions = findReactions(members, rollbacks);
 
@@ -98,7 +106,7 @@ function findRollback(reader: Reader, workflow: Task): Rollback | null {
   return rollback === undefined ? null : { id: rollback.id, reactions };
 }
 
-function hasRunAfter(reader: Reader, task: Task, { status: failure }: Task): boolean {
+export function hasRunAfter(reader: Reader, task: Task, { status: failure }: Task): boolean {
   if (!hasBegun(reader, task)) return hasAttemptSince(reader, task, failure.finishedAt ?? 0);
   return task.status.finishedAt === null || task.status.finishedSeq > failure.finishedSeq;
 }
@@ -143,11 +151,11 @@ function hasAttemptSince(reader: Reader, task: Task, sinceMs: number): boolean {
   );
 }
 
-const hasFailed = (task: Task): boolean =>
+export const hasFailed = (task: Task): boolean =>
   ['failed', 'cancelled'].includes(getEnding(task).outcome);
 
 /** An array that has failed can have elements that have succeeded. */
-function hasSuccess(task: Task): boolean {
+export function hasSuccess(task: Task): boolean {
   if (task.status.finishedAt === null) return false;
   return task.options.kind === 'workflow'
     ? getTally(task).succeeded > 0

@@ -391,6 +391,12 @@ function findHeadIndex({ heads }: FinishedTasks, finishedSeq: number): number {
   return countLeading(heads, ({ last }) => last < finishedSeq);
 }
 
+/** No task before the returned finishedSeq has finished at `at` or later. */
+export function findFirstSeqSince({ heads }: FinishedTasks, at: ClusterTime): number {
+  const index = countLeading(heads, ({ untilMs }) => untilMs < at);
+  return heads[index]?.first ?? (heads.at(-1)?.last ?? 0) + 1;
+}
+
 /** The pack with this finishedSeq, else the nearest newer (1) or older (-1) one; or null. */
 export function findHead(
   finished: FinishedTasks,

@@ -4,6 +4,7 @@ import { pluralize } from '../../../model/text/counts.ts';
 import { ActionButton } from '../../components/action-button.tsx';
 import { ErrorMessage, TaskLink } from '../../components/common.tsx';
 import { Dialog } from '../../components/form.tsx';
+import { withoutOverride } from '../../components/workflows/rollback-choice.tsx';
 import { count } from '../../text.ts';
 import { UnknownOutcome } from '../../write.ts';
 import { CANCEL, RUN_NOW, type TaskAction } from './actions.ts';
@@ -197,7 +198,7 @@ const Rejections = ({
   <ul aria-label={label}>
     {rejected.map(({ id, detail }) => (
       <li key={id}>
-        <TaskLink id={id} /> {detail}
+        <TaskLink id={id} /> {withoutOverride(detail)}
       </li>
     ))}
     {rejectedCount > rejected.length && <li>And {count(rejectedCount - rejected.length)} more.</li>}

@@ -4,7 +4,6 @@ import { hasFailedUndo } from '../../../model/steps/undo.ts';
 import { pluralize } from '../../../model/text/counts.ts';
 import type { TaskView } from '../../../protocol/schemas/tasks.ts';
 import { ActionButton, ConfirmButton } from '../../components/action-button.tsx';
-import { ErrorMessage } from '../../components/common.tsx';
 import { RollbackChoice } from '../../components/workflows/rollback-choice.tsx';
 import { useAction, useQuery } from '../../hooks.ts';
 import type { Caller } from '../../rights.ts';
@@ -94,7 +93,6 @@ export function TaskButtons({
           />
         )}
       </div>
-      <ErrorMessage error={act.error} />
       <RollbackChoice
         error={act.error}
         retry={() => act.run(() => retry({ afterRollback: true }))}

@@ -143,7 +143,9 @@ async function play(seed: number) {
     const state = random.pick(['failed', 'cancelled'] as const);
     const dependents = random.chance(0.3);
     const { rejected } = await client.retryTasks({ state }, { fresh, dependents });
-    leftOut += rejected.filter(({ error }) => error.message.includes('leaves it out')).length;
+    leftOut += rejected.filter(({ error }) =>
+      /leaves it out|no longer waits/.test(error.message),
+    ).length;
   };
   const actions = {
     retryInBulk: () => retryInBulk(false),

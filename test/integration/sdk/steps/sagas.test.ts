@@ -142,7 +142,12 @@ for (const [what, runs] of Object.entries(PARENTS_THAT_GIVE_UP)) {
     t.same(await effectsOf(() => client.retryTasks(FAILED, { dependents: true })), []);
     t.same(await effectsOf(() => client.retryTasks({ ids: [id] })), []);
     t.same(await effectsOf(() => client.retryTasks({ ...FAILED, kind: 'workflow' })), []);
-    t.same(await effectsOf(() => client.retry(id)), ['ship']);
+    t.same(
+      await effectsOf(() => client.retryTasks({ handler: 'ship' }, { afterRollback: true })),
+      [],
+    );
+    await t.rejects(client.retry(id), { code: 'retryRejected', message: /--after-rollback/ });
+    t.same(await effectsOf(() => client.retry(id, { afterRollback: true })), ['ship']);
   });
 }
 

@@ -2,48 +2,25 @@
  * Plans a retry by filter, which change.ts then carries out. If task B has ended because task A
  * failed, then A is the cause, and B is a dependent. With `dependents`, B is retried along with A.
  *
- * The search leaves out the tasks whose refusal it can foresee, so that a dry run shows them. One
- * example is a child on which an ancestor has given up
- * (cluster/commands/steps/abandoned-children.ts).
+ * The search leaves out the tasks whose refusal it can foresee (tasks/retry-check.ts), so that a dry
+ * run shows them.
  */
 
-import { isDeepStrictEqual } from 'node:util';
-import {
-  describeGivenUp,
-  findAncestorThatGaveUp,
-  findWorkflowToCheck,
-  type WorkflowToCheck,
-} from '../../../../cluster/commands/steps/abandoned-children.ts';
-import { adviseAfterForce, wasForced } from '../../../../cluster/commands/steps/forced-cancels.ts';
-import { checkPermission } from '../../../../cluster/commands/table.ts';
-import {
-  checkTaskItself,
-  onlyUndoes,
-  rejected,
-} from '../../../../cluster/commands/tasks/retry-checks.ts';
-import { checkRollback } from '../../../../cluster/commands/workflows/rollbacks.ts';
 import { ANY_TASK, matches } from '../../../../cluster/queries/tasks/list.ts';
-import type { Reader } from '../../../../cluster/queries/workflows/workflows.ts';
 import { isInOrderedGroup } from '../../../../cluster/state/queues/table.ts';
 import { taskBytes } from '../../../../cluster/state/sizes.ts';
-import { canSee } from '../../../../model/access/scope.ts';
-import type { CommandOf } from '../../../../model/command.ts';
 import type { TaskId } from '../../../../model/ids.ts';
 import { queueOf } from '../../../../model/queue.ts';
 import type { Task } from '../../../../model/task.ts';
 import { getCause } from '../../../../model/workflow.ts';
 import { QuorateError } from '../../../../protocol/errors.ts';
-import { withCaller } from '../propose.ts';
-import { describeRejection } from '../rejections.ts';
+import { type Candidate, RetryCheck, type RetryOptions } from '../tasks/retry-check.ts';
 import type { Planner, Refusal, Target } from './change.ts';
-import { OutdatedTasks } from './outdated.ts';
 import { requireRoom, type Search, type Selection } from './selection.ts';
 
 const STATES = ['failed', 'cancelled'] as const;
 /** Checking the ancestors of a workflow reads several records. */
 const WORKFLOWS_PER_PAGE = 20;
-
-type Options = Pick<CommandOf<'retry'>, 'dependents' | 'fresh' | 'abortedSteps' | 'afterRollback'>;
 
 /** What is kept of a selected task. */
 interface Found {
@@ -56,24 +33,18 @@ interface Found {
   readonly bytes: number;
   /** The task's queue and group, or null unless that group runs its tasks in order. */
   readonly orderedGroup: string | null;
-  /** The workflow through which a parent may have given up on the task, or null. */
-  readonly workflow: WorkflowToCheck | null;
-  /** Why the task cannot be retried, whatever its ancestors have done, or null. */
-  readonly ownRefusal: Refusal | null;
-  readonly options: Options;
+  readonly candidate: Candidate;
 }
 
 /** Retries tasks in submission order, which preserves the order of groups and of dependencies. */
-export const planRetry = (requested: Options): Planner =>
+export const planRetry = (requested: RetryOptions): Planner =>
   async function* (selection, onFound, isResumed) {
     const { replica, start } = selection;
     const found = new Map<TaskId, Found>();
     const causes = new Set<TaskId>();
-    const outdated = new OutdatedTasks(replica);
-    // PERF: the checks of a member's rights and of rollbacks read its workflow once for each reader.
-    const workflowReader = { state: replica.state, lookup: replica.finished };
+    const check = new RetryCheck(replica, selection.caller, { areNamed: false });
 
-    const add = (task: Task, options: Options): void => {
+    const add = (task: Task, options: RetryOptions): void => {
       const { id, queuedSeq, submitted } = task;
       const finishedAfterStart = task.status.finishedSeq > start.finishedSeq;
       if (finishedAfterStart || found.has(id)) return;
@@ -89,12 +60,8 @@ export const planRetry = (requested: Options): Planner =>
         finishedSeq: task.status.finishedSeq,
         bytes: taskBytes(task),
         orderedGroup,
-        workflow: findWorkflowToCheck(task, options.fresh === true),
-        ownRefusal: findOwnRefusal(selection, workflowReader, task, options),
-        options,
+        candidate: check.add(task, options),
       });
-      // An undoing repeats no work, and is owed whatever a newer task has done.
-      if (!onlyUndoes(task, options)) outdated.add(task);
       if (options.dependents) causes.add(getCause(task) ?? id);
       onFound(task);
     };
@@ -104,13 +71,11 @@ export const planRetry = (requested: Options): Planner =>
       const options = requested.afterRollback ? { afterRollback: requested.afterRollback } : {};
       yield* visitDependents(selection, causes, isResumed, (task) => add(task, options));
     }
-    yield* outdated.search();
+    yield* check.search();
 
     const sorted = [...found.values()].sort(
       (a, b) => a.revision - b.revision || a.queuedSeq - b.queuedSeq,
     );
-    const checkAncestors = createAncestorCheck(selection, found);
-    const check: Check = (task) => outdated.check(task.id) ?? checkAncestors(task);
     const leftOut = yield* findLeftOut(sorted, check);
     const remaining = sorted.filter(({ id }) => !leftOut.has(id));
 
@@ -119,79 +84,19 @@ export const planRetry = (requested: Options): Planner =>
     return { targets, leftOut, maxChangedBefore: Number.POSITIVE_INFINITY };
   };
 
-/** The time in the state of an idle cluster stands still, and would hide a missed deadline. */
-const createReader = ({ replica }: Selection) => ({
-  state: { ...replica.state, nowMs: replica.clusterMs() },
-  lookup: replica.finished,
-});
-
-function findOwnRefusal(
-  selection: Selection,
-  workflowReader: Reader,
-  task: Task,
-  options: Options,
-): Refusal | null {
-  const { replica, caller } = selection;
-  const command = { type: 'retry', taskId: task.id, ...options } as const;
-
-  // The rights come first, because the other refusals may quote the steps of another team's child.
-  const rejection =
-    checkPermission(workflowReader, withCaller(command, caller)) ??
-    checkTaskItself(createReader(selection), task, options) ??
-    checkForcedCancel(task) ??
-    checkRollback(workflowReader, task, withCaller(command, caller));
-  return rejection && describeRejection(rejection, { replica, command, caller });
-}
-
-/** Without this check, a bulk retry would ship an order that somebody has cancelled by force. */
-function checkForcedCancel(task: Task) {
-  if (!wasForced(task)) return null;
-  const reason = 'it was cancelled by force, so a bulk retry leaves it out';
-  return rejected(task.id, `${reason}. ${adviseAfterForce(task)}`);
-}
-
-/** Returns why a task must be left out, or null. */
-type Check = (task: Found) => Refusal | null;
-
-function createAncestorCheck(selection: Selection, found: ReadonlyMap<TaskId, Found>): Check {
-  const getRetry = (id: TaskId) => {
-    const task = found.get(id);
-    if (task?.options.fresh) return 'fresh';
-    return task?.ownRefusal === null ? 'plain' : null;
-  };
-  // PERF: siblings are checked one after another, so remembering one workflow is enough.
-  let last: {
-    workflow: WorkflowToCheck;
-    revision: number;
-    gaveUp: boolean;
-    shownId: TaskId | null;
-  } | null = null;
-
-  return ({ id, workflow }) => {
-    if (workflow === null) return null;
-    const { revision } = selection.replica.state;
-    if (last?.revision !== revision || !isDeepStrictEqual(last.workflow, workflow)) {
-      const ancestorId = findAncestorThatGaveUp(createReader(selection), workflow, getRetry);
-      const ancestor = ancestorId && selection.find(ancestorId);
-      const shownId = ancestor && canSee(selection.query.scope, ancestor) ? ancestorId : null;
-      last = { workflow, revision, gaveUp: ancestorId !== null, shownId };
-    }
-
-    if (!last.gaveUp) return null;
-    const message = `task ${id} cannot be retried: ${describeGivenUp(id, last.shownId)}`;
-    return { code: 'retryRejected', message };
-  };
-}
-
-async function* findLeftOut(sorted: readonly Found[], check: Check): Search<Map<TaskId, Refusal>> {
+async function* findLeftOut(
+  sorted: readonly Found[],
+  check: RetryCheck,
+): Search<Map<TaskId, Refusal>> {
   const leftOut = new Map<TaskId, Refusal>();
   let workflows = 0;
-  for (const [index, task] of sorted.entries()) {
-    const refusal = task.ownRefusal ?? check(task);
-    if (refusal !== null) leftOut.set(task.id, refusal);
+  for (const [index, { id, candidate }] of sorted.entries()) {
+    const refusal = check.findRefusal(candidate);
+    if (refusal !== null) leftOut.set(id, refusal);
 
+    const { workflow } = candidate;
     const isLastSibling =
-      task.workflow !== null && !isDeepStrictEqual(task.workflow, sorted[index + 1]?.workflow);
+      workflow !== null && workflow.id !== sorted[index + 1]?.candidate.workflow?.id;
     if (isLastSibling && ++workflows % WORKFLOWS_PER_PAGE === 0) yield;
   }
   return leftOut;
@@ -200,13 +105,13 @@ async function* findLeftOut(sorted: readonly Found[], check: Check): Search<Map<
 function* listTargets(
   selection: Selection,
   sorted: readonly Found[],
-  check: Check,
+  check: RetryCheck,
 ): Generator<Target, void> {
   // If a task of an ordered group is rejected because the queue or the state is full, the later
   // tasks of that group are rejected too, so that they do not overtake it.
   const blocked = new Map<string | null, QuorateError>();
   for (const task of sorted) {
-    const { id, queuedSeq, bytes, orderedGroup, workflow, options } = task;
+    const { id, queuedSeq, bytes, orderedGroup, candidate } = task;
     yield {
       id,
       bytes,
@@ -218,18 +123,9 @@ function* listTargets(
         if (current !== null && current.queuedSeq !== queuedSeq) return 'changed';
 
         // Since the search, a parent may have given up on the task, or a newer task may have come.
-        const refusal = check(task);
+        const refusal = check.findRefusal(candidate);
         if (refusal !== null) return new QuorateError(refusal.code, refusal.message);
-
-        const unlessGivenUp = workflow !== null;
-        return (
-          blocked.get(orderedGroup) ?? {
-            type: 'retry',
-            taskId: id,
-            ...options,
-            ...(unlessGivenUp && { unlessGivenUp }),
-          }
-        );
+        return blocked.get(orderedGroup) ?? check.toCommand(candidate);
       },
       onRejected(error) {
         const lacksRoom = error.code === 'queueFull' || error.code === 'stateFull';

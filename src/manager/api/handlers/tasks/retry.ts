@@ -3,9 +3,10 @@
  * then the search for the tasks that had ended because of it (workflows/cascades.ts).
  */
 
+import { findTask } from '../../../../cluster/queries/views.ts';
 import { taskBytes } from '../../../../cluster/state/sizes.ts';
 import type { CommandOf, Outcome } from '../../../../model/command.ts';
-import type { TaskId } from '../../../../model/ids.ts';
+import { type TaskId, taskId } from '../../../../model/ids.ts';
 import type { Call } from '../../../../model/repeated-call.ts';
 import { getCause } from '../../../../model/workflow.ts';
 import { QuorateError } from '../../../../protocol/errors.ts';
@@ -16,11 +17,11 @@ import type { Replica } from '../../../replica/replica.ts';
 import type { Caller } from '../../../shared/roles.ts';
 import { type CallContext, implement } from '../../api.ts';
 import type { HandlersOptions } from '../options.ts';
-import { proposeOne, requireSuccess, withCaller } from '../propose.ts';
+import { proposeOne, requireSuccess } from '../propose.ts';
 import { requireTask } from '../read-consistency.ts';
 import { findRecordedCall, identifyCall } from '../repeated-calls.ts';
 import { type Dependents, listOrRetryDependents } from '../workflows/cascades.ts';
-import { checkRollbackDuringUpgrade } from '../workflows/rollbacks.ts';
+import { RetryCheck, type RetryOptions } from './retry-check.ts';
 import { readTaskView } from './view.ts';
 
 /** A retry whose command has been accepted, or whose task had succeeded already. */
@@ -49,14 +50,14 @@ export function retryHandlers({ replica }: HandlersOptions) {
   /** Returns the dependents, which are retried too if the command says so. */
   async function finishRetry(begun: Begun, caller: Caller | null): Promise<Dependents> {
     const { command, outcome, cause } = begun;
-    const { taskId, call, afterRollback } = command;
+    const { call, afterRollback } = command;
     const retriesDependents = command.dependents === true;
 
     // A failover may have interrupted an earlier try between the task and its dependents. The
     // repeat then continues with the dependents that had ended before that try.
     const recorded = findRecordedCall(replica, call);
     const retry = {
-      taskId,
+      taskId: command.taskId,
       cause: recorded?.cause ?? cause,
       lastFinishedSeq: recorded?.finishedSeq ?? replica.state.finishedSeq,
       ...(afterRollback && { afterRollback }),
@@ -82,8 +83,9 @@ export function retryHandlers({ replica }: HandlersOptions) {
   return implement({
     retryTask: async ({ params: { id }, query }, context) => {
       const { caller = null } = context;
-      await replica.read();
-      const begun = await beginRetry(replica, id, query, context);
+      const options = toOptions(query);
+      const check = await prepareCheck(replica, [id], options, caller);
+      const begun = await beginRetry(replica, check, id, options, context);
 
       const view = readTaskView(replica, caller, requireTask(replica, id, caller));
       const { ids, rejected } = await finishRetry(begun, caller);
@@ -96,10 +98,11 @@ export function retryHandlers({ replica }: HandlersOptions) {
 
     retryNamedTasks: async ({ body: { ids, ...choices } }, context) => {
       const { caller = null } = context;
-      await replica.read();
+      const options = toOptions(choices);
+      const check = await prepareCheck(replica, ids, options, caller);
       // The commands are proposed without a pause, so they keep their order and share a write.
       const begin = async (id: string) => {
-        const begun = await beginRetry(replica, id, choices, context);
+        const begun = await beginRetry(replica, check, id, options, context);
         const { state } = requireTask(replica, id, caller).status;
         return { begun, state };
       };
@@ -124,11 +127,39 @@ export function retryHandlers({ replica }: HandlersOptions) {
   });
 }
 
+function toOptions(choices: QueryOf<'retryTask'>): RetryOptions {
+  const { dependents, checkpoints, abortedSteps, afterRollback } = choices;
+  return {
+    ...(dependents === 'retry' && { dependents: true }),
+    ...(checkpoints === 'drop' && { fresh: true }),
+    ...(abortedSteps && { abortedSteps }),
+    ...(afterRollback === true && { afterRollback }),
+  };
+}
+
+/** Does the searches for all tasks in advance, so that `beginRetry` needs no pause. */
+async function prepareCheck(
+  replica: Replica,
+  ids: readonly string[],
+  options: RetryOptions,
+  caller: Caller | null,
+): Promise<RetryCheck> {
+  await replica.read();
+  const check = new RetryCheck(replica, caller, { areNamed: true });
+  for (const id of ids) {
+    const task = findTask(replica.state, taskId(id), replica.finished);
+    if (task !== null) check.add(task, options);
+  }
+  await check.searchAll();
+  return check;
+}
+
 /** Proposes the command before its first pause. Throws QuorateError for a refusal. */
 async function beginRetry(
   replica: Replica,
+  check: RetryCheck,
   id: string,
-  choices: QueryOf<'retryTask'>,
+  options: RetryOptions,
   context: CallContext,
 ): Promise<Begun> {
   const { caller = null } = context;
@@ -136,22 +167,12 @@ async function beginRetry(
   const call = identifyCall(context, `retry ${task.id}`);
   const cause = getCause(task) ?? task.id;
 
-  const { dependents, checkpoints, abortedSteps, afterRollback } = choices;
-  const command: CommandOf<'retry'> = {
-    type: 'retry',
-    taskId: task.id,
-    ...(dependents === 'retry' && { dependents: true }),
-    ...(checkpoints === 'drop' && { fresh: true }),
-    ...(abortedSteps && { abortedSteps }),
-    ...(afterRollback === true && { afterRollback }),
-    ...(call && { call: { ...call, cause } }),
-  };
-  if (!findRecordedCall(replica, call)) {
-    const reader = { state: replica.state, lookup: replica.finished };
-    const rejection = checkRollbackDuringUpgrade(reader, task, withCaller(command, caller));
-    if (rejection !== null) requireSuccess(rejection, { replica, command, caller });
-  }
+  // The task may have changed during the search.
+  const candidate = check.add(task, options);
+  const refusal = findRecordedCall(replica, call) ? null : check.findRefusal(candidate);
+  if (refusal !== null) throw new QuorateError(refusal.code, refusal.message);
 
+  const command = { ...check.toCommand(candidate), ...(call && { call: { ...call, cause } }) };
   const outcome = await proposeOne(replica, command, caller, taskBytes(task));
   const hadSucceeded = outcome.code === 'taskFinished';
   if (!hadSucceeded) requireSuccess(outcome, { replica, command, caller });

@@ -6,7 +6,7 @@
 import { findEndedBy } from '../../../../cluster/queries/tasks/ended-dependents.ts';
 import { taskBytes } from '../../../../cluster/state/sizes.ts';
 import { canSee, scopeOf } from '../../../../model/access/scope.ts';
-import type { CommandOf, Outcome, Rejection } from '../../../../model/command.ts';
+import type { CommandOf, Rejection } from '../../../../model/command.ts';
 import type { TaskId } from '../../../../model/ids.ts';
 import type { Task } from '../../../../model/task.ts';
 import { must } from '../../../../model/util/invariant.ts';
@@ -14,9 +14,10 @@ import type { ErrorCode } from '../../../../protocol/errors.ts';
 import type { TaskRejection } from '../../../../protocol/schemas/tasks.ts';
 import type { Replica } from '../../../replica/replica.ts';
 import type { Caller } from '../../../shared/roles.ts';
+import type { Refusal } from '../bulk/change.ts';
 import { withCaller } from '../propose.ts';
 import { describeRejection } from '../rejections.ts';
-import { checkRollbackDuringUpgrade } from './rollbacks.ts';
+import { RetryCheck } from '../tasks/retry-check.ts';
 
 const MAX_REPORTED_DEPENDENTS = 1000;
 const MAX_REPORTED_REJECTIONS = 100;
@@ -90,41 +91,33 @@ async function retryBatch(
   caller: Caller | null,
   { ids, rejected }: Dependents,
 ): Promise<void> {
-  const addOutcome = (command: CommandOf<'retry'>, outcome: Outcome): void => {
-    const id = command.taskId;
-    // The retry of its workflow may have reopened a dependent, which has succeeded since.
-    if (outcome.code === 'taskFinished') return;
-
-    if (outcome.code === 'ok') {
-      if (ids.length < MAX_REPORTED_DEPENDENTS) ids.push(id);
-    } else if (rejected.length < MAX_REPORTED_REJECTIONS) {
-      const { code, message } = describeRejection(outcome as Rejection, {
-        replica,
-        command,
-        caller,
-      });
-      rejected.push({ id, code, detail: message });
-    }
+  const reject = (id: TaskId, { code, message }: Refusal): void => {
+    if (rejected.length < MAX_REPORTED_REJECTIONS) rejected.push({ id, code, detail: message });
   };
 
-  const reader = { state: replica.state, lookup: replica.finished };
+  const check = new RetryCheck(replica, caller, { areNamed: false });
+  const candidates = tasks.map((task) => check.add(task, choices));
+  await check.searchAll();
+
   const commands: CommandOf<'retry'>[] = [];
-  let bytes = 0;
-  for (const task of tasks) {
-    const command = withCaller({ type: 'retry', taskId: task.id, ...choices } as const, caller);
-    const rejection = checkRollbackDuringUpgrade(reader, task, command);
-    if (rejection !== null) {
-      addOutcome(command, rejection);
-      continue;
-    }
-    commands.push(command);
-    bytes += taskBytes(task);
+  for (const candidate of candidates) {
+    const refusal = check.findRefusal(candidate);
+    if (refusal === null) commands.push(withCaller(check.toCommand(candidate), caller));
+    else reject(candidate.id, refusal);
   }
   if (commands.length === 0) return;
 
+  const bytes = tasks.reduce((sum, task) => sum + taskBytes(task), 0);
   const outcomes = await replica.propose(commands, bytes);
-  for (const [index, command] of commands.entries())
-    addOutcome(command, must(outcomes[index], 'each command has an outcome'));
+  for (const [index, command] of commands.entries()) {
+    const outcome = must(outcomes[index], 'each command has an outcome');
+    // The retry of its workflow may have reopened a dependent, which has succeeded since.
+    if (outcome.code === 'taskFinished') continue;
+
+    if (outcome.code !== 'ok')
+      reject(command.taskId, describeRejection(outcome as Rejection, { replica, command, caller }));
+    else if (ids.length < MAX_REPORTED_DEPENDENTS) ids.push(command.taskId);
+  }
 }
 
 /** The outermost workflow around a task, if its retry is still in progress. */

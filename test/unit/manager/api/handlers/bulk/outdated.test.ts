@@ -26,17 +26,21 @@ for (const onConflict of ['coalesce', 'replace'])
     t.same((await retryAll({ dryRun: true })).leftOut, ['p1', 'p2']);
     const { rejected } = await retryAll();
     t.same(listRetried('p1', 'p2', 'p3', 'other'), ['p3', 'other']);
-    t.match(rejected[0]?.detail, /newer task p3 .* quorate retry p1$/);
+    t.match(rejected[0]?.detail, /newer task p3 .* quorate rerun p1$/);
   });
 
-t.test('none runs after a newer success, but a retry by id still does', async (t) => {
+t.test('none runs after a newer success, not even by its id', async (t) => {
   const { save, retryAll, listRetried, call } = await open();
   await save('p1', 'failed');
   await save('p2', 'succeeded');
 
   t.match(await retryAll(), { changed: 0, rejectedCount: 1 });
-  await call('retryTask', { params: { id: 'p1' } });
-  t.same(listRetried('p1'), ['p1']);
+  const refusal = { code: 'retryRejected', message: /newer task p2 .* quorate rerun p1$/ };
+  for (const query of [{}, { afterRollback: true }, { checkpoints: 'drop' }])
+    await t.rejects(call('retryTask', { params: { id: 'p1' }, query }), refusal);
+  const { results } = await call('retryNamedTasks', { body: { ids: ['p1'] } });
+  t.match(results, [{ code: refusal.code }]);
+  t.same(listRetried('p1'), []);
 });
 
 t.test('other ways to resolve a conflict are retried as before', async (t) => {
@@ -72,6 +76,7 @@ for (const [when, options] of [
 
     await failOver();
     t.match(await retryAll(), { changed: 0, rejected: [{ detail: /may have succeeded/ }] });
+    await t.resolves(call('retryTask', { params: { id: 'p1' } }), 'a doubt does not stop its id');
   });
 
 t.test('a deleted success counts too, but only if it came later and had such a key', async (t) => {

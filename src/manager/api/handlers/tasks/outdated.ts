@@ -1,24 +1,26 @@
 /*
  * With `coalesce` or `replace`, only the newest task of a unique key counts. Suppose that three
- * tasks have failed to save the prices 1, 2 and 3. A bulk retry must run only the third, and none
+ * tasks have failed to save the prices 1, 2 and 3. Only the third may be retried, and none
  * of them if a fourth task has saved the price 4, even if retention has removed that task since.
  */
 
 import { isOlderThan } from '../../../../cluster/queries/tasks/retention.ts';
-import { findHead, OR_NEWER, readPack } from '../../../../cluster/state/tasks/finished.ts';
+import {
+  findFirstSeqSince,
+  findHead,
+  OR_NEWER,
+  readPack,
+} from '../../../../cluster/state/tasks/finished.ts';
 import { uniqueKeyHash } from '../../../../cluster/state/tasks/pack-header.ts';
 import { replacesOthers, scopedKey } from '../../../../cluster/state/tasks/unique-keys.ts';
 import type { TaskId } from '../../../../model/ids.ts';
 import { schedulingQueueOf } from '../../../../model/queue.ts';
 import type { Task } from '../../../../model/task.ts';
-import { shell } from '../../../../model/text/shell.ts';
 import type { ClusterTime } from '../../../../model/time.ts';
 import { hasRule } from '../../../../model/versions.ts';
 import { getEnding } from '../../../../model/workflow.ts';
 import type { Replica } from '../../../replica/replica.ts';
 import { getClusterFlags } from '../../../shared/cluster-flags.ts';
-import type { Refusal } from './change.ts';
-import type { Search } from './selection.ts';
 
 const PACKS_PER_PAGE = 16;
 const HEADS_PER_PAGE = 2000;
@@ -51,7 +53,7 @@ const isNewer = (a: Submit, b: Submit): boolean =>
     Number(b.wasReplaced) - Number(a.wasReplaced) ||
     a.queuedSeq - b.queuedSeq) > 0;
 
-/** Finds the tasks of a bulk retry that a newer task with the same key has made outdated. */
+/** Finds the tasks that a newer task with the same key has made outdated. */
 export class OutdatedTasks {
   readonly #replica: Replica;
   readonly #candidates = new Map<TaskId, Candidate>();
@@ -59,16 +61,17 @@ export class OutdatedTasks {
   /** The newest finished task for each key of a candidate. */
   readonly #newest = new Map<string, Submit>();
   /** The first finished task that has not been searched. */
-  #nextSeq = 1;
+  #nextSeq = Number.POSITIVE_INFINITY;
 
   constructor(replica: Replica) {
     this.#replica = replica;
   }
 
-  /** Call this for each selected task, before `search`. */
-  add(task: Task): void {
+  /** Includes a finished task in the search. Returns false if no task can make it outdated. */
+  add(task: Task): boolean {
     const { unique } = task.own;
-    if (unique === null || !replacesOthers(unique)) return;
+    if (unique === null || !replacesOthers(unique)) return false;
+    if (this.#candidates.get(task.id)?.queuedSeq === task.queuedSeq) return true;
 
     const key = scopedKey(task, unique.key);
     const { finishedAt, retriedAt } = task.status;
@@ -78,42 +81,36 @@ export class OutdatedTasks {
     const submit = toSubmit(task);
     this.#candidates.set(task.id, { ...submit, key, queue: schedulingQueueOf(task), since });
     this.#hashes.add(uniqueKeyHash(unique.key));
-    this.#newest.set(key, submit);
+
+    const firstSeq = findFirstSeqSince(this.#replica.state.finished, task.submitted.at);
+    this.#nextSeq = Math.min(this.#nextSeq, firstSeq);
+    return true;
   }
 
-  async *search(): Search {
-    while (this.#searchPage()) yield;
-  }
-
-  /** Says why the task must be left out, or returns null. */
-  check(id: TaskId): Refusal | null {
+  /** Returns a task that has made this task outdated, or null. */
+  findNewer(id: TaskId): TaskId | null {
     const candidate = this.#candidates.get(id);
-    const reason = candidate === undefined ? null : this.#findReason(candidate);
-    if (reason === null) return null;
-    const message = `task ${id} cannot be retried: ${reason}, so a bulk retry leaves it out. To run it anyway: ${shell`quorate retry ${id}`}`;
-    return { code: 'retryRejected', message };
-  }
-
-  #findReason(candidate: Candidate): string | null {
+    if (candidate === undefined) return null;
     // Further tasks may have finished since the search.
-    while (this.#searchPage());
+    while (this.searchPage());
 
     const { uniqueKeys, tasks, nowMs } = this.#replica.state;
     const { key } = candidate;
     const unfinishedId = uniqueKeys.getWaiter(key) ?? uniqueKeys.getHolder(key, nowMs)?.taskId;
     const unfinished = unfinishedId && tasks.get(unfinishedId);
-    const rivals = [this.#newest.get(key), unfinished && toSubmit(unfinished)];
+    const rivals = [unfinished && toSubmit(unfinished), this.#newest.get(key)];
     const newer = rivals.find(
       (rival) => rival && rival.id !== candidate.id && isNewer(rival, candidate),
     );
-    if (newer) return `the newer task ${newer.id} has the same unique key`;
-
-    return this.#mayHaveLostSuccess(candidate)
-      ? 'a newer task with the same unique key may have succeeded, and been removed since'
-      : null;
+    return newer?.id ?? null;
   }
 
-  #mayHaveLostSuccess({ queue, revision, since }: Candidate): boolean {
+  /** Whether a newer task with the key may have succeeded, and been removed since. */
+  mayHaveLostSuccess(id: TaskId): boolean {
+    const candidate = this.#candidates.get(id);
+    if (candidate === undefined) return false;
+
+    const { queue, revision, since } = candidate;
     const { state, config } = this.#replica;
     const { successes, incompleteUntil } = state.removals;
     if (successes.some(([name, removed]) => name === queue && removed > revision)) return true;
@@ -128,8 +125,7 @@ export class OutdatedTasks {
   }
 
   /** Reads the next packs that may have one of the keys. Returns whether any are left. */
-  #searchPage(): boolean {
-    if (this.#hashes.size === 0) return false;
+  searchPage(): boolean {
     const { state, finished: lookup } = this.#replica;
 
     let packs = 0;
@@ -150,8 +146,10 @@ export class OutdatedTasks {
     // A skipped member had no work to do, so it replaces nothing.
     if (task.own.unique === null || getEnding(task).outcome === 'skipped') return;
     const key = scopedKey(task, task.own.unique.key);
+    if (!this.#hashes.has(uniqueKeyHash(task.own.unique.key))) return;
+
     const newest = this.#newest.get(key);
     const submit = toSubmit(task);
-    if (newest !== undefined && isNewer(submit, newest)) this.#newest.set(key, submit);
+    if (newest === undefined || isNewer(submit, newest)) this.#newest.set(key, submit);
   }
 }

@@ -1,0 +1,99 @@
+/*
+ * Suppose that `ship` and `refund` were submitted one after the other, and `refund` depends on `ship`
+ * with `ranAndFailed`. No workflow holds both, so this is a *separate* rollback. As in a workflow
+ * (rollbacks.ts), a retry of `ship` needs `afterRollback` once the refund has begun.
+ *
+ * A separate rollback of any member counts for the whole workflow. So rollbacks are looked up by the
+ * *root* of the failed task: its outermost workflow, or else the task itself.
+ *
+ * - An unfinished rollback is in the graph of dependencies.
+ * - A finished rollback takes a search, which only the leader makes.
+ */
+
+import type { TaskId } from '../../../model/ids.ts';
+import type { Task } from '../../../model/task.ts';
+import { conditionOf, dependencyId, isRollbackCondition } from '../../../model/workflow.ts';
+import { findTaskOrRemains, type Reader } from '../../queries/workflows/workflows.ts';
+import type { Target } from '../../state/workflows/graph-node.ts';
+import { listDependencyIds } from '../tasks/retry-checks.ts';
+import { findParent, hasFailed, hasRunAfter, hasSuccess } from './rollbacks.ts';
+
+export interface Root {
+  readonly id: TaskId;
+  readonly isWorkflow: boolean;
+}
+
+export const toRoot = ({ id, options }: Task): Root => ({
+  id,
+  isWorkflow: options.kind === 'workflow',
+});
+
+export function findOutermost(reader: Reader, task: Task): Task {
+  const parent = findParent(reader, task);
+  return parent === null ? task : findOutermost(reader, parent);
+}
+
+/** The roots of the failures after which this task has run as a separate rollback. */
+export function listRolledBack(reader: Reader, rollback: Task): Task[] {
+  const dependsOn = rollback.own.links?.dependsOn ?? [];
+
+  return dependsOn.flatMap((dependency) => {
+    const on = conditionOf(dependency);
+    const failed = isRollbackCondition(on) && findTaskOrRemains(reader, dependencyId(dependency));
+    // A task that was submitted later has only reused the dependency's id.
+    if (!failed || failed.submitted.revision > rollback.submitted.revision) return [];
+    if (!hasFailed(failed) || (on === 'always' && !followsOtherWork(reader, failed))) return [];
+
+    const root = findOutermost(reader, failed);
+    const isSeparate = root.id !== findOutermost(reader, rollback).id;
+    return isSeparate && hasRunAfter(reader, rollback, failed) ? [root] : [];
+  });
+}
+
+/** A cleanup does no harm if the retry repeats all the work that the cleanup could have removed. */
+function followsOtherWork(reader: Reader, failed: Task): boolean {
+  const earlier = listDependencyIds(failed).map((id) => findTaskOrRemains(reader, id));
+  return [failed, ...earlier].some((task) => task === null || hasSuccess(task));
+}
+
+/** Returns a rollback of this root that has begun, among the unfinished tasks and `finishedIds`. */
+export function findSeparateRollback(
+  reader: Reader,
+  root: Root,
+  finishedIds: Iterable<TaskId> = [],
+): TaskId | null {
+  for (const id of [...finishedIds, ...listUnfinishedRollbacks(reader, root)]) {
+    const rollback = findTaskOrRemains(reader, id);
+    if (rollback && listRolledBack(reader, rollback).some(({ id }) => id === root.id)) return id;
+  }
+  return null;
+}
+
+function* listUnfinishedRollbacks(reader: Reader, root: Root): Generator<TaskId> {
+  const own = reader.state.graph.targets.get(root.id);
+  const members = root.isWorkflow ? listFailedTargets(reader) : [];
+  const prefix = `${root.id}:`;
+
+  for (const target of [own, ...members.filter(({ id }) => id.startsWith(prefix))]) {
+    for (const { node, on } of target?.edges ?? []) if (isRollbackCondition(on)) yield node.id;
+  }
+}
+
+/** PERF: a bulk retry asks for each of its tasks. A reader lasts for one batch. */
+const failedTargets = new WeakMap<Reader, Target[]>();
+
+/** The failed and cancelled tasks on which an unfinished task outside their workflow may depend. */
+function listFailedTargets(reader: Reader): Target[] {
+  const isOutside = (id: TaskId, workflowId: TaskId | undefined): boolean =>
+    workflowId === undefined || !id.startsWith(`${workflowId}:`);
+  const isWanted = ({ id, end, edges }: Target): boolean =>
+    end !== null &&
+    end.outcome !== 'succeeded' &&
+    edges
+      .values()
+      .some(({ node, on }) => isRollbackCondition(on) && isOutside(id, node.parent?.record.id));
+
+  return failedTargets.getOrInsertComputed(reader, () =>
+    reader.state.graph.targets.values().filter(isWanted).toArray(),
+  );
+}

@@ -1,0 +1,186 @@
+/** Every way to retry refuses to ship a refunded order, or to save an old price over a new one. */
+
+import { ANONYMOUS } from '../../../../../../src/manager/shared/roles.ts';
+import { taskId } from '../../../../../../src/model/ids.ts';
+import { children, type Entry } from '../../../../../support/cluster/story.ts';
+import t, { type Test } from '../../../../../support/exact-tap.ts';
+import { DURING_UPGRADE, openStory, run } from '../../../../../support/manager/task-story.ts';
+
+const REFUNDED = /refund has run after the failure.* quorate retry --after-rollback /;
+const BEGIN_REFUND: Entry = { kind: 'begin', name: 'refund', seen: 99, nonCancellable: true };
+
+async function open(options = {}) {
+  const story = await openStory({ limits: { retryWindowMs: 0 }, ...options });
+  const { call, append, report, changeAll } = story;
+  const submit = (id: string, fields = {}) => call('submitTask', { body: { id, run, ...fields } });
+  const retry = (id: string, query = {}) => call('retryTask', { params: { id }, query });
+
+  return {
+    ...story,
+    submit,
+    retry,
+    submitRefund: (id: string, on = 'ranAndFailed', fields = {}) =>
+      submit('refund', { dependsOn: [{ id, on }], ...fields }),
+    /** The running task starts the child `kids:0`, which fails. */
+    async failChild(parentId: string) {
+      await append(parentId, children(parentId, 'kids'));
+      await report('kids:0', 'failed');
+    },
+    async expectRefusal(t: Test, id: string, message: RegExp) {
+      const refusal = { code: 'retryRejected', detail: message };
+      await t.rejects(retry(id), { code: refusal.code, message }, id);
+      t.match((await call('retryNamedTasks', { body: { ids: [id] } })).results, [refusal]);
+      const bulk = await changeAll('retryTasks', { filter: { ids: [id] } });
+      t.match(bulk, { changed: 0, rejected: [refusal] });
+    },
+  };
+}
+
+for (const [when, options] of [
+  ['', {}],
+  [', also during an upgrade', DURING_UPGRADE],
+] as const) {
+  t.test(`a child whose parent has refunded needs afterRollback${when}`, async (t) => {
+    const { submit, failChild, append, report, expectRefusal, retry } = await open(options);
+    await submit('order');
+    await failChild('order');
+    await append('order', BEGIN_REFUND, 2);
+    await report('order', 'failed');
+
+    for (const id of ['kids:0', 'kids']) await expectRefusal(t, id, /order no longer waits/);
+    await t.resolves(retry('kids:0', { afterRollback: true }));
+  });
+
+  t.test(`a separate refund counts once it has begun${when}`, async (t) => {
+    const story = await open(options);
+    const { submit, submitRefund, report, expectRefusal, retry, failOver } = story;
+    await submit('ship');
+    await report('ship', 'failed');
+    await submitRefund('ship');
+    await report('refund', 'running');
+    await expectRefusal(t, 'ship', REFUNDED);
+
+    await report('refund', 'failed');
+    await expectRefusal(t, 'ship', REFUNDED);
+    await retry('refund');
+    await report('refund', 'succeeded');
+    await failOver();
+    await expectRefusal(t, 'ship', REFUNDED);
+    await t.resolves(retry('ship', { afterRollback: true }));
+  });
+}
+
+t.test('apply refuses a retry if the refund has begun since the leader checked', async (t) => {
+  const { sim, submit, submitRefund, report } = await open();
+  await submit('ship');
+  await submitRefund('ship');
+  await report('ship', 'failed');
+  await report('refund', 'running');
+
+  const outcomes = sim.leader.replica.propose([{ type: 'retry', taskId: taskId('ship') }], 0);
+  t.match(await sim.wait(outcomes), [{ code: 'retryRejected' }]);
+});
+
+t.test('an alarm, a waiting refund and a cleanup of nothing else do not count', async (t) => {
+  for (const [on, fields] of [['failed'], ['always'], ['ranAndFailed', { delay: '1h' }]] as const) {
+    const { submit, submitRefund, report, retry } = await open();
+    await submit('ship');
+    await submitRefund('ship', on, fields);
+    await report('ship', 'failed');
+    if (fields === undefined) await report('refund', 'succeeded');
+    await t.resolves(retry('ship'), on);
+  }
+});
+
+t.test('a separate cleanup counts if it may have removed earlier work', async (t) => {
+  const { submit, submitRefund, report, expectRefusal } = await open();
+  await submit('charge');
+  await submit('ship', { dependsOn: ['charge'] });
+  await submitRefund('ship', 'always');
+  await report('charge', 'succeeded');
+  await report('ship', 'failed');
+  await report('refund', 'succeeded');
+  await expectRefusal(t, 'ship', REFUNDED);
+});
+
+for (const dependency of ['order', 'order:ship'])
+  t.test(`a separate refund of ${dependency} covers the workflow and the children`, async (t) => {
+    const { call, submitRefund, failChild, report, expectRefusal } = await open();
+    await call('submitWorkflow', { body: { id: 'order', tasks: [{ id: 'ship', run }] } });
+    await submitRefund(dependency);
+    await failChild('order:ship');
+    await report('order:ship', 'failed');
+
+    for (const state of ['running', 'succeeded'] as const) {
+      await report('refund', state);
+      for (const id of ['order', 'order:ship', 'kids:0']) await expectRefusal(t, id, REFUNDED);
+    }
+  });
+
+t.test("a workflow's rollback covers the children of its members", async (t) => {
+  const { call, failChild, report, expectRefusal } = await open();
+  const refund = { id: 'refund', run, dependsOn: [{ id: 'ship', on: 'ranAndFailed' }] };
+  const tasks = [{ id: 'charge', run }, { id: 'ship', run, dependsOn: ['charge'] }, refund];
+  await call('submitWorkflow', { body: { id: 'order', tasks } });
+  await report('order:charge', 'succeeded');
+  await failChild('order:ship');
+  await report('order:ship', 'failed');
+  await report('order:refund', 'succeeded');
+  await expectRefusal(t, 'kids:0', REFUNDED);
+});
+
+t.test('a limited token does not learn the id of a refund', async (t) => {
+  const { call, submit, submitRefund, report } = await open();
+  await submit('ship');
+  await submitRefund('ship', 'ranAndFailed', { queue: 'other' });
+  await report('ship', 'failed');
+  await report('refund', 'succeeded');
+
+  const caller = { ...ANONYMOUS, name: 'team', role: 'submit' as const, queues: ['work'] };
+  const retried = call('retryTask', { params: { id: 'ship' }, query: {} }, { caller });
+  await t.rejects(retried, { message: /retried: a rollback or cleanup has run/ });
+});
+
+const PRICE = { unique: { key: 'price', onConflict: 'coalesce' } };
+
+t.test('the child of an outdated parent is outdated too', async (t) => {
+  const { submit, failChild, report, expectRefusal } = await open();
+  await submit('old', PRICE);
+  await failChild('old');
+  await report('old', 'failed');
+  await submit('new', PRICE);
+  await report('new', 'succeeded');
+  await expectRefusal(
+    t,
+    'kids:0',
+    /newer task new has the same unique key as a workflow or parent/,
+  );
+});
+
+t.test('an outdated dependent is named, and stays failed', async (t) => {
+  const { submit, report, retry } = await open();
+  await submit('fetch');
+  await submit('old', { ...PRICE, dependsOn: ['fetch'] });
+  await report('fetch', 'failed');
+  await submit('new', PRICE);
+  await report('new', 'succeeded');
+
+  const { rejectedDependents } = await retry('fetch', { dependents: 'retry' });
+  t.match(rejectedDependents, [{ id: 'old', detail: /quorate rerun old$/ }]);
+});
+
+t.test('an earlier run of a schedule can be retried by its id only', async (t) => {
+  const { call, report, retry } = await open();
+  const params = { id: 'nightly' };
+  await call('upsertSchedule', {
+    params,
+    body: { every: '1d', overlap: 'replace', task: { run } },
+  });
+  const first = await call('triggerSchedule', { params, body: {} });
+  await report(first.id, 'failed');
+  await report((await call('triggerSchedule', { params, body: {} })).id, 'succeeded');
+
+  const { rejected } = await call('retryTasks', { body: { filter: { state: 'failed' } } });
+  t.match(rejected, [{ detail: /leaves it out. To run it anyway: quorate retry / }]);
+  await t.resolves(retry(first.id));
+});

@@ -18,7 +18,12 @@ import { hasRule } from '../../../model/versions.ts';
 import { findTaskOrRemains, type Reader } from '../../queries/workflows/workflows.ts';
 import { adviseAfterRollback } from '../tasks/retry-checks.ts';
 import { findForcedDescendant } from './forced-descendants.ts';
-import { findRetryObstacle, isPastDeadline, listReopenedChildren } from './manual-retry.ts';
+import {
+  findRetryObstacle,
+  hasActedOnError,
+  isPastDeadline,
+  listReopenedChildren,
+} from './manual-retry.ts';
 import { isCancelled } from './waits.ts';
 
 /** afterRepair: the user may be repairing the children that stand in the way of the task's retry. */
@@ -89,6 +94,7 @@ function awaitsRepairOfChild(reader: Reader, parent: Task, workflowId: TaskId): 
   const { state } = parent.status;
   if ((state !== 'failed' && state !== 'cancelled') || hasUndoBegun(parent)) return false;
   return (
+    !hasActedOnError(reader, parent) &&
     listReopenedChildren(reader, parent).includes(workflowId) &&
     (findRetryObstacle(reader, parent) ?? findForcedDescendant(reader, parent)) !== null
   );

@@ -94,6 +94,10 @@ function findErrors(context: Reader, header: HistoryHeader) {
   return { withdrawn, lastError, isCancelled, cancelIndex };
 }
 
+/** Whether the handler has begun other work, such as a refund, after a failure or a cancel. */
+export const hasActedOnError = (reader: Reader, { status: { history } }: Task): boolean =>
+  history !== null && findErrors(reader, history).lastError >= 0;
+
 /** The entry of the step or wait that has ended with this error. */
 const findCall = (reader: Reader, header: HistoryHeader, error: HistoryEntry): HistoryEntry =>
   error.ref === undefined ? error : readEntry(reader, header, error.ref).entry;

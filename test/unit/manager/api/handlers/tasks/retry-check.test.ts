@@ -174,7 +174,7 @@ t.test('an earlier run of a schedule can be retried by its id only', async (t) =
   const params = { id: 'nightly' };
   await call('upsertSchedule', {
     params,
-    body: { every: '1d', overlap: 'replace', task: { run } },
+    body: { ...params, every: '1d', overlap: 'replace', task: { run } },
   });
   const first = await call('triggerSchedule', { params, body: {} });
   await report(first.id, 'failed');

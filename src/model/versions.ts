@@ -156,6 +156,8 @@ export const RULES = {
   zstdPayloads: 12,
   /** A rollback outside the workflow of a failed task also stands in the way of that task's retry. */
   separateRollbacks: 12,
+  /** A rollout makes no guess that a new instance needs no worker (awaited-workers.ts). */
+  alwaysAwaitedWorkers: 12,
 } as const satisfies Record<string, number>;
 
 export type Rule = keyof typeof RULES;

@@ -279,7 +279,7 @@ function unregisteredWorker({ state, service, nowMs, current }: Situation): stri
       awaitsWorker(state, service, instance),
   )?.instance;
   if (late === undefined) return null;
-  return shell`the new worker has not registered with the managers: see quorate logs ${late.id}. If this version runs no worker on purpose, set update.probation to false. If only the holder of a lock starts its worker, set update.maxSurge to 0, so that the old instance releases the lock first`;
+  return shell`the new worker has not registered with the managers: see quorate logs ${late.id}. If this version runs no worker on purpose, or not in every instance, set update.probation to false. If only the holder of a lock starts its worker, set update.maxSurge to 0, so that the old instance releases the lock first`;
 }
 
 function missingVolume({ state, service, spec, current }: Situation): string | null {

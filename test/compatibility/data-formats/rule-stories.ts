@@ -220,6 +220,15 @@ export const RULE_STORIES: Partial<Record<Rule, Record<string, () => unknown>>> 
     },
   },
 
+  alwaysAwaitedWorkers: {
+    someInstances: () => new Rollout().startInstance('idle').wait(10_000).update(),
+    unnamedWorker: () => new Rollout().update().startInstance('new').register('third-party'),
+    movedHandlers() {
+      const rollout = new Rollout().update().startInstance('new').update({ id: 'other' });
+      rollout.startWorker('other', { serviceId: 'other' }).wait(20_000).register('new');
+    },
+  },
+
   failedVersions: {
     rolledBack: () => Rollout.begin().change({ failure: 'no progress' }),
   },

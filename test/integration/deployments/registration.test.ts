@@ -115,17 +115,12 @@ t.test('an instance can have several workers', async (t) => {
   t.match(workers, [{ node: { id: 'v1' } }, { node: { id: 'second' } }]);
 });
 
-t.test('a worker that cannot name its instance counts if it has one of the handlers', async (t) => {
+t.test('a worker that cannot name its instance does not pass a rollout', async (t) => {
   const shop = await openWithWorker();
   await shop.apply(file('v2'));
   await findInstance(shop, 'v2');
-  await register(shop, 'stranger', undefined, ['other']);
-  await shop.cluster.elapse(1000);
-  t.same(shop.running(), { worker: 'v1 v2' });
-
-  await register(shop, 'old-sdk');
-  await shop.until('succeeded');
-  await t.resolves(shop.deploy(file('v3')), 'the next rollout expects no worker');
+  await register(shop, 'third-party');
+  await t.resolves(shop.until('failed'));
 });
 
 t.test('a forged claim neither links a worker nor passes a rollout', async (t) => {
@@ -168,32 +163,33 @@ t.test('an instance of the same name in another cluster is not linked', async (t
   await shop.deploy(file('v2'));
 });
 
-t.test('no worker is expected if only some instances have run one', async (t) => {
-  const withTwo = (program: string) => ({ services: { worker: runs(program, { replicas: 2 }) } });
+t.test('a service with a worker in only some instances needs probation: false', async (t) => {
+  const withTwo = (program: string, update = {}) => ({
+    services: { worker: runs(program, { replicas: 2, update: { ...SHORT, ...update } }) },
+  });
   const shop = await Shop.open(withTwo('v1'));
   await startWorker(shop, 'v1');
-  await t.resolves(shop.deploy(withTwo('v2')));
+  await shop.apply(withTwo('v2'));
+  await shop.until('failed');
+
+  await t.resolves(shop.deploy(withTwo('v2', { probation: false })));
 });
 
-t.test('handlers can move to another service', async (t) => {
-  for (const before of [{}, { mailer: runs('idle') }]) {
-    const shop = await openWithWorker(['mail'], before);
-    await submit(shop, 'mail', { delay: 3_600_000 });
-    await shop.apply(file('v2', {}, { mailer: runs('mailer') }));
-    await shop.cluster.elapse(1500);
-    t.match(shop.running(), { worker: 'v1 v2' }, 'the old worker stays until the handover');
-
-    await startWorker(shop, 'mailer');
-    await shop.until('succeeded');
-    t.equal(await getWarnings(shop), undefined);
-  }
-});
-
-t.test('handlers can move to a service that waits for this rollout', async (t) => {
+t.test('handlers move to another service only with probation: false', async (t) => {
+  const others = { mailer: runs('mailer') };
   const shop = await openWithWorker();
-  await t.resolves(
-    shop.deploy(file('v2', {}, { mailer: runs('mailer', { dependsOn: ['worker'] }) })),
-  );
+  await submit(shop, 'mail', { delay: 3_600_000 });
+  await shop.apply(file('v2', {}, others));
+  await startWorker(shop, 'mailer');
+  await shop.until('failed');
+
+  await t.resolves(shop.deploy(file('v2', { probation: false }, others)));
+});
+
+t.test('a new service that depends on this one does not hide a broken worker', async (t) => {
+  const shop = await openWithWorker();
+  await shop.apply(file('v2', {}, { mailer: runs('mailer', { dependsOn: ['worker'] }) }));
+  await t.resolves(shop.until('failed'));
 });
 
 t.test('a second pool of workers does not hide that the first is broken', async (t) => {

@@ -2,6 +2,7 @@
  * Updates the instance of a service when a worker registers (queries/services/instance-workers.ts).
  */
 import type { Instance, Service } from '../../../model/service.ts';
+import { hasRule } from '../../../model/versions.ts';
 import { awaitsWorker } from '../../queries/services/awaited-workers.ts';
 import {
   findInstanceOf,
@@ -16,7 +17,8 @@ export function onWorkerRegistered(
   node: NodeEntry,
   { isNewProcess }: { readonly isNewProcess: boolean },
 ): void {
-  if (node.instance === undefined && isNewProcess) acceptUnnamedWorker(state, node);
+  const isUnnamed = node.instance === undefined && isNewProcess;
+  if (isUnnamed && !hasRule(state, 'alwaysAwaitedWorkers')) acceptUnnamedWorker(state, node);
 
   const instance = findInstanceOf(state, node);
   if (instance === undefined || instance.workerIds?.includes(node.id)) return;

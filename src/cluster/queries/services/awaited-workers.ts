@@ -4,9 +4,13 @@
  * handlers the service has served, and a new instance is available only once its worker has
  * registered. If that never happens, the rollout fails at its progress deadline.
  *
+ * A release that means to run no worker says `probation: false`. Without the rule
+ * `alwaysAwaitedWorkers`, the rollout also guesses that, and a wrong guess lets a broken release pass.
+ *
  * Reasons: docs/decisions/services.md#waiting-for-a-worker.
  */
 import { getVersion, type Instance, isJudged, type Service } from '../../../model/service.ts';
+import { hasRule } from '../../../model/versions.ts';
 import type { ClusterState } from '../../state/state.ts';
 import { listVersionHandlers } from './instance-workers.ts';
 
@@ -32,7 +36,7 @@ export function listPreviousHandlers(state: ClusterState, id: string): readonly 
       status?.health === 'healthy' &&
       state.nowMs - status.since >= update.minHealthyTime,
   );
-  if (hasInstanceWithoutWorker) return [];
+  if (hasInstanceWithoutWorker && !hasRule(state, 'alwaysAwaitedWorkers')) return [];
   return listVersionHandlers(state, service).slice(0, MAX_PREVIOUS_HANDLERS);
 }
 
@@ -49,7 +53,7 @@ export function expectsWorker(service: Service, { version }: Instance): boolean 
 export const awaitsWorker = (state: ClusterState, service: Service, instance: Instance): boolean =>
   instance.registeredAt === undefined &&
   expectsWorker(service, instance) &&
-  !hasMovedHandlers(state, service);
+  (hasRule(state, 'alwaysAwaitedWorkers') || !hasMovedHandlers(state, service));
 
 /** Whether other services of the application take over all handlers. PERF: O(services). */
 function hasMovedHandlers(state: ClusterState, service: Service): boolean {

@@ -26,6 +26,13 @@ const isAwaited = (rollout: Rollout, name = 'new'): boolean =>
 /** The instance of version 2 is healthy, but its worker has not registered. */
 const startUpdate = (rollout = new Rollout()): Rollout => rollout.update().startInstance('new');
 
+/** Cluster version 11 guesses that an instance needs no worker, and its logs must still replay. */
+function guessing(): Rollout {
+  const rollout = new Rollout();
+  rollout.state.version = { number: 11, release: '0.14.0', next: null };
+  return rollout;
+}
+
 t.test('a rollout remembers up to 1,000 handlers of the version before it', async (t) => {
   t.same(new Rollout().update().service.rollout.previousHandlers, BOTH);
   t.same(listPreviousHandlers(new Rollout().state, 'another service'), []);
@@ -51,9 +58,10 @@ t.test(
 );
 
 t.test(
-  'no worker is expected if a current instance has long been healthy without one',
+  'version 11 expects no worker if a current instance has long been healthy without one',
   async (t) => {
-    const addInstance = () => new Rollout().startInstance('idle');
+    const addInstance = () => guessing().startInstance('idle');
+    t.same(listPrevious(new Rollout().startInstance('idle').wait(10_000)), BOTH);
     t.same(listPrevious(addInstance().wait(9999)), BOTH);
     t.same(listPrevious(addInstance().wait(10_000)), []);
     t.equal(isAwaited(startUpdate(addInstance().wait(10_000))), false);
@@ -95,13 +103,14 @@ t.test('an update that has failed and cannot go back still awaits its worker', a
 });
 
 t.test(
-  'no worker is awaited once a younger service of the application has all handlers',
+  'version 11 awaits no worker once a younger service of the application has all handlers',
   async (t) => {
-    const splitOff = (handlers: string[], settings = {}): Rollout => {
-      const rollout = startUpdate().update({ id: 'other', ...settings });
+    const splitOff = (handlers: string[], settings = {}, first = guessing()): Rollout => {
+      const rollout = startUpdate(first).update({ id: 'other', ...settings });
       return rollout.startWorker('other', { ...OTHER, handlers });
     };
     t.equal(isAwaited(splitOff(BOTH)), false);
+    t.equal(isAwaited(splitOff(BOTH, {}, new Rollout())), true);
     t.equal(isAwaited(splitOff(['mail'])), true);
     t.equal(isAwaited(splitOff(BOTH, { application: 'blog' })), true);
 
@@ -117,10 +126,10 @@ t.test("one instance's worker does not stand in for that of another instance", a
 });
 
 t.test(
-  'a service that is no younger takes over only the handlers that it has just gained',
+  'in version 11, a service that is no younger takes over only the handlers that it has just gained',
   async (t) => {
     const addPool = (handlers: string[]): Rollout => {
-      const rollout = new Rollout().update({ id: 'other' });
+      const rollout = guessing().update({ id: 'other' });
       const { createdAt } = rollout.service;
       rollout.state.services.put({ ...rollout.getService('other'), createdAt });
       return startUpdate(rollout.startWorker('other', { ...OTHER, handlers }).complete('other'));
@@ -133,9 +142,9 @@ t.test(
   },
 );
 
-t.test('no worker is awaited if a new service starts only after this rollout', async (t) => {
+t.test('version 11 awaits no worker if a new service starts only after this rollout', async (t) => {
   const addDependent = (awaitedId: string, stableVersion: number | null): Rollout => {
-    const rollout = startUpdate().update({ id: 'other' });
+    const rollout = startUpdate(guessing()).update({ id: 'other' });
     const other = rollout.getService('other');
     const hold = { previous: null, taskId: null, appliedWith: [{ id: awaitedId, version: 2 }] };
     const versions = other.versions.map((version) => ({ ...version, hold }));
@@ -147,8 +156,12 @@ t.test('no worker is awaited if a new service starts only after this rollout', a
   t.equal(isAwaited(addDependent('mailer', 1)), true);
 });
 
-t.test('a new worker that cannot name its instance gets the benefit of the doubt', async (t) => {
-  const rollout = startUpdate().addInstance('pending').startInstance('second old', { version: 1 });
+t.test('only version 11 accepts a new worker that cannot name its instance', async (t) => {
+  t.equal(isAwaited(startUpdate().register('unnamed', { handlers: ['mail'] })), true);
+
+  const rollout = startUpdate(guessing())
+    .addInstance('pending')
+    .startInstance('second old', { version: 1 });
   rollout.register('unrelated', { handlers: ['print'] }).register('unproven', { instance: null });
   rollout.register('unrelated', { session: rollout.getNode('unrelated').session } as never);
   t.equal(isAwaited(rollout), true);

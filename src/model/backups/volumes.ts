@@ -101,7 +101,7 @@ export interface RestorePart {
    * result says that the dump command has changed since the backup.
    */
   readonly check?: 'skip' | 'dumpChanged';
-  /** The user accepts that the program which loads a dump can reach the old directory. */
+  /** The user accepts that a temporary program can reach the old directory and the network. */
   readonly allowsUnisolated?: true;
 }
 

@@ -194,7 +194,7 @@ export const RestoreBodySchema = Closed({
   allowUnisolated: Type.Optional(
     Type.Boolean({
       description:
-        "Continue even if the worker cannot hide a volume's old directory from the program that loads a dump",
+        "Continue even if the worker cannot hide a volume's old directory from the program that loads a dump, or the network from the program that checks it",
     }),
   ),
   volumes: Type.Array(

@@ -67,7 +67,7 @@ export interface StepResults {
     readonly isDone: boolean;
     readonly volumes: readonly RestoredVolume[];
     readonly isTest: boolean;
-    /** Whether the restore must fail if a program could reach an old directory. Default: false. */
+    /** Whether a program must be kept from old data, and in a check from the network. */
     readonly mustHideOldData?: boolean;
     readonly loaders: readonly Loader[];
   };

@@ -47,7 +47,7 @@ export interface VolumeTaskContext extends VolumeTaskHost {
 export interface RestoreContext extends VolumeTaskContext {
   /** Whether the restore is only a test, during which the old volumes keep serving. */
   readonly isTest: boolean;
-  /** Whether the restore must fail if a program could reach the old directory of a volume. */
+  /** Whether the restore must fail if a program could reach old data, or be checked online. */
   readonly mustHideOldData: boolean;
   /** Creates and removes the new directories, which exist beside the old volumes. */
   readonly staging: StagedVolumes;

@@ -148,38 +148,48 @@ async function findMountProblem(
 const listOldPaths = ({ staging, restored }: RestoreContext): string[] =>
   restored.map(({ name }) => join(staging.volumesPath, name, 'data')).filter(existsSync);
 
-const mustProtectOldData = (context: RestoreContext): boolean =>
-  context.mustHideOldData && listOldPaths(context).length > 0;
-
 const cannotHide = ({ message }: Error): Error =>
   new AdvisedError(
     `this node cannot hide the old directory from a program (${message}), so a script that has the path of that directory would overwrite the old data`,
-    'Choose another node with --node. If your scripts take the path from QUORATE_VOLUME_NAME, run quorate volumes restore with --allow-unisolated',
+    'Choose another node with --node. If your scripts take the path from QUORATE_VOLUME_NAME, and your application starts no work when QUORATE_TEMPORARY_INSTANCE is 1, run quorate volumes restore with --allow-unisolated',
   );
+
+const cannotDisconnect = ({ message }: Error): Error =>
+  new AdvisedError(
+    `this node cannot take the network away from a program (${message}), so the check of the restored data could send mail or start other real work`,
+    'Choose another node with --node. If your application starts no work when QUORATE_TEMPORARY_INSTANCE is 1, run quorate volumes restore with --allow-unisolated',
+  );
+
+/** Throws if a program must not run without the sandbox that has failed with `error`. */
+function requirePermission(context: RestoreContext, isOffline: boolean, error: Error): void {
+  if (!context.mustHideOldData) return;
+  if (listOldPaths(context).length > 0) throw cannotHide(error);
+  if (isOffline) throw cannotDisconnect(error);
+}
 
 /** Refuses what `isolateProgram` would refuse, but before any service has been stopped. */
 export async function refuseUnisolated(
   context: RestoreContext,
   loaders: readonly Loader[],
 ): Promise<void> {
-  const startsProgram = ({ assignment, dumps }: Loader): boolean =>
-    assignment.run.type === 'exec' &&
-    dumps.some(({ command, check }) => !('file' in command) || check !== undefined);
-  if (!loaders.some(startsProgram) || !mustProtectOldData(context)) return;
+  const dumps = loaders.flatMap(({ assignment, dumps }) =>
+    assignment.run.type === 'exec' ? dumps : [],
+  );
+  const isOffline = dumps.some(({ check }) => check !== undefined);
+  const startsProgram = isOffline || dumps.some(({ command }) => !('file' in command));
+  if (!startsProgram || !context.mustHideOldData) return;
 
   try {
-    (
-      await openSandbox({ hiddenPaths: listOldPaths(context), isOffline: false, seal: null })
-    ).close();
+    (await openSandbox({ hiddenPaths: listOldPaths(context), isOffline, seal: null })).close();
   } catch (error) {
-    throw cannotHide(error as Error);
+    requirePermission(context, isOffline, error as Error);
   }
 }
 
 /**
  * Opens the sandbox for a program. If the node cannot make a sandbox, a test is refused, and so is
- * a restore in which the program could overwrite old data. Any other restore continues with null,
- * because somebody needs the data.
+ * a restore in which the program could overwrite old data, or would be checked with a network. Any
+ * other restore continues with null, because somebody needs the data.
  */
 export async function isolateProgram(
   context: RestoreContext,
@@ -199,7 +209,7 @@ export async function isolateProgram(
   } catch (error) {
     const reason = `this node cannot isolate a program (${(error as Error).message})`;
     if (isTest) throw cannotTest(`${reason}. Choose another node with --node`);
-    if (mustProtectOldData(context)) throw cannotHide(error as Error);
+    requirePermission(context, isOffline, error as Error);
     announce(
       context,
       `warning: ${reason}, so the temporary instance can reach the old directory and the network`,

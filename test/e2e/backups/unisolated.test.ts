@@ -45,10 +45,12 @@ t.test('a worker that cannot hide the old directory needs permission', OPTIONS, 
   t.equal(countRows('w1'), '1');
 
   await notes.startWorker('w2');
-  t.match(
-    await cluster.cli(...restoreArgs('notes.db', '--node', 'w2')),
-    { code: 0 },
-    'no old data',
-  );
+  const toEmptyNode = (...flags: string[]) =>
+    cluster.cli(...restoreArgs('notes.db', '--node', 'w2', ...flags));
+  t.match(await toEmptyNode(), {
+    code: 1,
+    stderr: /cannot take the network away.*--allow-unisolated/s,
+  });
+  t.match(await toEmptyNode('--skip-check', 'notes.db'), { code: 0 }, 'no old data, and no check');
   t.equal(countRows('w2'), '1');
 });

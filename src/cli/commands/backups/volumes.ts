@@ -87,7 +87,7 @@ export const restoreCommand = (): Command =>
     )
     .option(
       '--allow-unisolated',
-      "continue even if the worker cannot hide the volume's old directory from the program that loads the dump",
+      "continue even if the worker cannot hide the volume's old directory from the program that loads the dump, or the network from the program that checks it",
     )
     .option('--yes', 'do not ask for confirmation')
     .action((name: string, flags: RestoreFlags) =>

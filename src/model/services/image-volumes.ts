@@ -29,6 +29,12 @@ export interface ServiceWarning {
 const withoutTag = (image: string): string => image.replace(/(:[^/@]*)?(@.*)?$/, '');
 /** `/var//lib` becomes `/var/lib/`. */
 const toPrefix = (path: string): string => `/${path}/`.replace(/\/+/g, '/');
+/** Images link `/var/run` to `/run`. */
+const followLink = (path: string): string => toPrefix(path).replace(/^\/var\/run\//, '/run/');
+
+/** A mount at `/var` hides the link, and so covers `/var/run` as it is written. */
+const isCoveredBy = (path: string, covered: string): boolean =>
+  toPrefix(path).startsWith(toPrefix(covered)) || followLink(path).startsWith(followLink(covered));
 
 /** The paths for which the service says what becomes of their data. */
 function listDeclaredPaths({ task, disposable = [] }: InstanceTemplate): string[] {
@@ -43,9 +49,7 @@ export const listUncovered = (
   imageVolumes: readonly string[],
   coveredPaths: readonly string[],
 ): string[] =>
-  imageVolumes.filter(
-    (path) => !coveredPaths.some((covered) => toPrefix(path).startsWith(toPrefix(covered))),
-  );
+  imageVolumes.filter((path) => !coveredPaths.some((covered) => isCoveredBy(path, covered)));
 
 /** Whether a worker's report may lack some paths, or the end of a path. */
 const mayBeCut = (reported: readonly string[]): boolean =>

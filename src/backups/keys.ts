@@ -52,7 +52,7 @@ const exportPrivateKey = (key: string): Buffer =>
  */
 export function parseRecoveryKeys(text: string): string[] {
   const lines = text
-    .split('\n')
+    .split(/[\r\n]/)
     .map((line) => line.trim())
     .filter((line) => line !== '' && !line.startsWith('#'));
   if (lines.length === 0) throw notARecoveryKey();

@@ -72,7 +72,9 @@ export class YamlFile {
   #expandedSize = 0;
 
   /** Throws unless the text is well-formed, and each alias stands for a finite value. */
-  constructor(text: string, createError: YamlErrorFactory) {
+  constructor(written: string, createError: YamlErrorFactory) {
+    // In YAML, a lone CR ends a line. The library would let a comment swallow the rest of the file.
+    const text = written.replace(/\r(?!\n)/g, '\n');
     this.#createError = createError;
     if (!fitsIntoHeap(text))
       throw createError(

@@ -6,6 +6,7 @@ import type { Client } from '../../client/client.ts';
 import { TasksRejectedError } from '../../client/errors.ts';
 import { pluralize } from '../../model/text/counts.ts';
 import { shell } from '../../model/text/shell.ts';
+import type { NdjsonLine } from '../../protocol/ndjson.ts';
 import type { WorkflowRequest } from '../../protocol/schemas/workflows.ts';
 import {
   EXIT,
@@ -29,6 +30,7 @@ import {
   forEachConcurrently,
   withClient,
 } from '../lib/command.ts';
+import { openTaskFile } from '../lib/tasks/file-kind.ts';
 import {
   addTaskOptions,
   buildTaskRequest,
@@ -67,7 +69,7 @@ export const command = (): Command =>
     )
     .option(
       '--file <path>',
-      'submit the tasks in this file, one JSON task per line, such as {"name":"resize","input":"a.jpg"}, {"run":["echo","hi"]} or a line of quorate tasks --json; use - to read stdin. The other flags become defaults for all lines. A .yaml file is submitted as one workflow',
+      'submit the tasks in this file, one JSON task per line, such as {"name":"resize","input":"a.jpg"}, {"run":["echo","hi"]} or a line of quorate tasks --json; use - to read stdin. The other flags become defaults for all lines. A file in YAML or JSON with a list of tasks is submitted as one workflow',
     )
     .option(
       '--wait',
@@ -80,8 +82,12 @@ export const command = (): Command =>
     )
     .action(async (argv: string[], flags: Flags) => {
       if (flags.file === undefined) return submitOne(buildTaskRequest(flags, argv, uuidv7), flags);
-      if (isWorkflowFile(flags.file)) {
-        const { workflow, file } = await readWorkflowFile(flags.file, flags, argv);
+
+      if (argv.length > 0)
+        throw new UsageError('--file and a command were given: name one of them');
+      const opened = isWorkflowFile(flags.file) ? null : await openTaskFile(flags.file);
+      if (opened?.kind !== 'tasks') {
+        const { workflow, file } = await readWorkflowFile(flags.file, flags, argv, opened?.text);
         return submitWorkflow(workflow, flags).catch((error: unknown) => {
           // This adds the line of the file to an error about one of its fields.
           throw file.locate(error);
@@ -90,9 +96,7 @@ export const command = (): Command =>
 
       rejectSingleTaskFlags(flags, ['id'], 'each line');
       continueOnOutputError('submitted tasks stay, and the rest continues');
-      if (argv.length > 0)
-        throw new UsageError('--file and a command were given: name one of them');
-      return new FileSubmission(flags).run(flags.file);
+      return new FileSubmission(flags).run(readLines(flags.file, opened.chunks));
     });
 
 const formatFinalState = ({ id, state }: { id: string; state: string }): string =>
@@ -190,10 +194,10 @@ class FileSubmission {
     this.#flags = flags;
   }
 
-  async run(path: string): Promise<void> {
+  async run(lines: AsyncIterable<NdjsonLine>): Promise<void> {
     try {
       await withClient(this.#flags, async (client) => {
-        await this.#sendAll(client, path);
+        await this.#sendAll(client, lines);
         if (this.#waitsForTasks) await this.#waitForAll(client);
       });
     } finally {
@@ -215,10 +219,10 @@ class FileSubmission {
     return this.#flags.wait === true && this.#failure === null;
   }
 
-  async #sendAll(client: Client, path: string): Promise<void> {
+  async #sendAll(client: Client, lines: AsyncIterable<NdjsonLine>): Promise<void> {
     const inFlight = new Set<Promise<void>>();
     try {
-      for await (const batch of this.#readBatches(path)) {
+      for await (const batch of this.#readBatches(lines)) {
         const request = this.#send(client, batch)
           .catch((error: unknown) => {
             this.#failure ??= error;
@@ -238,13 +242,13 @@ class FileSubmission {
     }
   }
 
-  async *#readBatches(path: string): AsyncGenerator<Line[]> {
+  async *#readBatches(lines: AsyncIterable<NdjsonLine>): AsyncGenerator<Line[]> {
     const defaults = taskDefaults(this.#flags);
     const runDefaults = commandDefaults(this.#flags);
     let batch: Line[] = [];
     let bytes = 0;
 
-    for await (const { number, text } of readLines(path)) {
+    for await (const { number, text } of lines) {
       this.#tally.read += 1;
       try {
         batch.push({ number, task: parseTaskLine(text, defaults, runDefaults) });

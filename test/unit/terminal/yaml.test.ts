@@ -109,3 +109,14 @@ t.test('the work grows linearly with the keys and aliases', async (t) => {
     t.ok(small > 200 && large < 5 * small, `${small} calls, and ${large} for four times as much`);
   }
 });
+
+t.test('CR alone ends a line, and so a comment', async (t) => {
+  const path = join(t.testdir({ 'f.yaml': '# the manager\rname: m1\r\rlisten: a\r' }), 'f.yaml');
+  t.same(
+    [...((await readSettings(path, ['name', 'listen'])) ?? [])],
+    [
+      ['name', { texts: ['m1'], line: 2 }],
+      ['listen', { texts: ['a'], line: 4 }],
+    ],
+  );
+});

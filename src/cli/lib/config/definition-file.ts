@@ -38,11 +38,11 @@ export class DefinitionFile {
   readonly #filler: ManifestFiller | null;
 
   /**
-   * `-` is stdin. Give `manifest` for `quorate apply`, and omit it for a workflow. Throws
-   * UsageError.
+   * `-` is stdin. Give `manifest` for `quorate apply`, and omit it for a workflow. The file is
+   * not read if its `text` is given. Throws UsageError.
    */
-  constructor(path: string, manifest?: ManifestContext) {
-    this.#source = new DefinitionSource(path);
+  constructor(path: string, manifest?: ManifestContext, text?: string) {
+    this.#source = new DefinitionSource(path, text);
     if (manifest && 'tasks' in this.#source.written)
       throw this.errorAt(
         ['tasks'],

@@ -27,11 +27,11 @@ export class DefinitionSource {
   readonly written: Fields;
   readonly yaml: YamlFile;
 
-  /** `-` is stdin. Throws UsageError. */
-  constructor(path: string) {
+  /** `-` is stdin. The file is not read if its `text` is given. Throws UsageError. */
+  constructor(path: string, text?: string) {
     this.name = path === '-' ? 'stdin' : path;
     this.yaml = new YamlFile(
-      readText(path, this.name),
+      text ?? readText(path, this.name),
       (line, reason) => new UsageError(`${this.name}:${line}: ${reason}`, 'invalidRequest'),
     );
 

@@ -33,14 +33,17 @@ const HEAP_BYTES_PER_VALUE = 100;
  * Yields the lines that are not blank. Throws UsageError if the file as a whole is not a file of
  * tasks. For a regular file, that happens before the first line.
  */
-export async function* readLines(path: string): AsyncGenerator<NdjsonLine> {
+export async function* readLines(
+  path: string,
+  chunks: AsyncIterable<string>,
+): AsyncGenerator<NdjsonLine> {
   try {
     // Otherwise the tasks before a bad byte would be submitted, and again from the repaired file.
     if (path !== '-' && statSync(path).isFile())
       await finished(Readable.from(decodeTextStream(createReadStream(path))).resume());
 
     let hasFoundObject = false;
-    for await (const line of splitLines(path === '-' ? process.stdin : createReadStream(path))) {
+    for await (const line of splitLines(chunks)) {
       if (!hasFoundObject) hasFoundObject = checkLeadingLine(line);
       yield line;
     }
@@ -50,9 +53,9 @@ export async function* readLines(path: string): AsyncGenerator<NdjsonLine> {
 }
 
 /** This does not use node:readline, because some releases of Node.js also end a line at U+2028. */
-async function* splitLines(source: AsyncIterable<Uint8Array>): AsyncGenerator<NdjsonLine> {
+async function* splitLines(chunks: AsyncIterable<string>): AsyncGenerator<NdjsonLine> {
   const splitter = new LineSplitter(MAX_LINE_BYTES);
-  for await (const text of decodeTextStream(source)) yield* splitter.push(Buffer.from(text));
+  for await (const text of chunks) yield* splitter.push(Buffer.from(text));
   yield* splitter.end();
 }
 

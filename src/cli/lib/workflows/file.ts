@@ -14,19 +14,21 @@ export const isWorkflowFile = (path: string): boolean => /\.ya?ml$/i.test(path);
 
 /**
  * Reads a workflow in YAML or JSON. --id, --label, --param, --depends-on, --unique and --fail-fast
- * are for the workflow; other flags are defaults for its tasks. The manager checks the rest.
+ * are for the workflow; other flags are defaults for its tasks. The manager checks the rest. `text`
+ * is the file's content, if that has been read already.
  */
 export async function readWorkflowFile(
   path: string,
   { param = [], ...flags }: TaskFlags,
   argv: readonly string[],
+  text?: string,
 ): Promise<{ workflow: WorkflowRequest; file: DefinitionFile }> {
   if (argv.length > 0) throw new UsageError('--file and a command were given: name one of them');
   rejectSingleTaskFlags(flags, ['array', 'inputs', 'matrix'], 'the file');
 
   // The parser is loaded only if there is a file.
   const { DefinitionFile } = await import('../config/definition-file.ts');
-  const file = new DefinitionFile(path);
+  const file = new DefinitionFile(path, undefined, text);
   const { didYouMean, nearest } = await import('../../../protocol/did-you-mean.ts');
 
   const written = file.content as WorkflowRequest;

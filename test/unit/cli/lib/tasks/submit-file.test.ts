@@ -1,5 +1,6 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { openTaskFile } from '../../../../../src/cli/lib/tasks/file-kind.ts';
 import { parseTaskLine, readLines } from '../../../../../src/cli/lib/tasks/submit-file.ts';
 import t from '../../../../support/exact-tap.ts';
 
@@ -9,9 +10,11 @@ const TASK = '{"name":"mail"}';
 /** Returns the lines that were yielded, and the error that ended the file. */
 async function read(content: string | Buffer) {
   writeFileSync(path, content);
-  const lines = [];
+  const lines: (string | null)[] = [];
   try {
-    for await (const { text } of readLines(path)) lines.push(text);
+    const opened = await openTaskFile(path);
+    if (opened.kind === 'workflow') return { lines, error: 'it is a workflow' };
+    for await (const { text } of readLines(path, opened.chunks)) lines.push(text);
     return { lines, error: null };
   } catch (error) {
     return { lines, error: (error as Error).message };
@@ -23,8 +26,8 @@ t.test('a JSON value that spans the lines yields none of its tasks', async (t) =
     `[\n${TASK},\n${TASK}\n]`,
     `[${TASK},\r\n${TASK}\r\n]`,
     `[ ${TASK}\n, ${TASK}\n]`,
-    `{"tasks": [\n${TASK},\n${TASK}\n]}`,
-    `{\n"tasks": [\n${TASK}\n]\n}`,
+    `{"jobs": [\n${TASK},\n${TASK}\n]}`,
+    `{\n"jobs": [\n${TASK}\n]\n}`,
     `${TASK},\n${TASK}`,
     `// mails\n[\n${TASK},\n${TASK}\n]`,
   ]) {

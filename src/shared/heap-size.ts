@@ -1,3 +1,4 @@
+import { totalmem } from 'node:os';
 import { getHeapStatistics } from 'node:v8';
 import {
   getEnvironmentData,
@@ -8,7 +9,7 @@ import {
 
 const MEBI = 1 << 20;
 /** The largest young generation that V8 chooses by itself. */
-const MAX_YOUNG_BYTES = 192 * MEBI;
+const MAX_YOUNG_BYTES = 96 * MEBI;
 
 /** The key under which the main thread passes its Node.js flags to a manager's thread. */
 const PROCESS_FLAGS = 'quorate.execArgv';
@@ -27,11 +28,11 @@ export function prepareThreadHeap(): ResourceLimits {
 /**
  * The size limit of the old generation, which holds long-lived objects. V8 reports only the sum of
  * both generations, and the size of the young generation depends on the release and the machine. So
- * the result is exact with --max-old-space-size or in a thread, and is otherwise an estimate.
+ * the result is exact with a flag for the old space or in a thread, and is otherwise an estimate.
  */
 export function getOldSpaceBytes(): number {
   const limitBytes = getHeapStatistics().heap_size_limit;
-  const oldBytes = getSizeFlag('max-old-space-size');
+  const oldBytes = getBytesByPercentage() || getSizeFlag('max-old-space-size');
   if (oldBytes > 0 && oldBytes < limitBytes) return oldBytes;
   return limitBytes - getYoungBytes(limitBytes);
 }
@@ -43,10 +44,20 @@ export function getOldSpaceBytes(): number {
 export const getFreeHeapBytes = (): number =>
   getOldSpaceBytes() - getHeapStatistics().used_heap_size;
 
+/** What --max-old-space-size-percentage stands for, or 0. It wins wherever the flags stand. */
+export function getBytesByPercentage(): number {
+  const percentage = getNumberFlag('max-old-space-size-percentage');
+  if (percentage === 0) return 0;
+
+  const memoryBytes = Math.min(totalmem(), process.constrainedMemory() || totalmem());
+  return Math.floor((Math.floor(memoryBytes / MEBI) * percentage) / 100) * MEBI;
+}
+
 function getYoungBytes(heapLimitBytes: number): number {
   // The young generation has two semi-spaces, and as much room again as one for large objects.
-  const byFlag = 3 * getSizeFlag('max-semi-space-size');
-  if (byFlag > 0) return byFlag;
+  // V8 rounds a semi-space up to a power of two.
+  const semiSpaceBytes = getSizeFlag('max-semi-space-size');
+  if (semiSpaceBytes > 0) return 3 * 2 ** Math.ceil(Math.log2(semiSpaceBytes));
 
   const byThreadLimit = (resourceLimits.maxYoungGenerationSizeMb ?? 0) * MEBI;
   if (byThreadLimit !== 0) return byThreadLimit;
@@ -60,10 +71,12 @@ export const getProcessFlags = (): string =>
     .join(' ')
     .replaceAll('_', '-');
 
-/** The last value of a V8 flag in bytes, or 0 if it is not given. */
-function getSizeFlag(name: string): number {
-  // Matches `--max-old-space-size=4096`, for example. The value is in MiB, and may be quoted.
-  const pattern = new RegExp(`-${name}="?(\\d+)`, 'g');
-  const lastMatch = [...getProcessFlags().matchAll(pattern)].at(-1);
-  return lastMatch === undefined ? 0 : Number(lastMatch[1]) * MEBI;
+/** The value of a V8 flag that is given in MiB, in bytes. */
+const getSizeFlag = (name: string): number => getNumberFlag(name) * MEBI;
+
+/** The last value of a flag, or 0 if it is not given. */
+function getNumberFlag(name: string): number {
+  // Matches `--max-old-space-size=4096`, for example. The value may be quoted, or the next word.
+  const pattern = new RegExp(`-${name}(?:=| +)"?(\\d*\\.?\\d+)`, 'g');
+  return Number([...getProcessFlags().matchAll(pattern)].at(-1)?.[1] ?? 0);
 }

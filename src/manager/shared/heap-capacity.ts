@@ -1,3 +1,5 @@
+import { getBytesByPercentage } from '../../shared/heap-size.ts';
+
 const MEBI = 1 << 20;
 /** The heap that a manager needs besides its state: for code, connections and requests. */
 const BASE_BYTES = 96 * MEBI;
@@ -23,8 +25,9 @@ export function adviseHeap(
 ): string {
   const heapBytes = Math.min(wantedBytes * HEAP_PER_STATE_BYTE + BASE_BYTES, memoryBytes / 2);
   const heapMiB = Math.floor(heapBytes / MEBI);
+  const conflict = getBytesByPercentage() > 0 ? ', without --max-old-space-size-percentage' : '';
   return computeHeapCapacity(heapMiB * MEBI) > capacityBytes
-    ? `Start the manager with NODE_OPTIONS=--max-old-space-size=${heapMiB}.`
+    ? `Start the manager with NODE_OPTIONS=--max-old-space-size=${heapMiB}${conflict}.`
     : 'Give the manager more memory, and a heap of half of that memory.';
 }
 

@@ -25,6 +25,20 @@ t.test(
   },
 );
 
+t.test('the old space is what V8 really has, whichever flag decides', async (t) => {
+  const url = new URL('../../../src/shared/heap-size.ts', import.meta.url);
+  const script = `import("${url}").then((heap) =>
+    console.log(String(v8.getHeapStatistics().heap_size_limit - heap.getOldSpaceBytes())))`;
+  const getYoungMiB = (NODE_OPTIONS: string, ...flags: string[]): number =>
+    Number(execFileSync(process.execPath, [...flags, '-e', script], { env: { NODE_OPTIONS } })) /
+    MEBI;
+
+  const youngMiB = getYoungMiB('--max-old-space-size=256');
+  t.equal(getYoungMiB('--max-old-space-size-percentage 12.5', '--max-old-space-size=64'), youngMiB);
+  t.equal(getYoungMiB('', '--max-semi-space-size=20'), 96);
+  t.ok(getYoungMiB('') <= 96);
+});
+
 t.test("a manager's thread holds as large a backlog as its process would", async (t) => {
   const url = new URL('../../../src/shared/heap-size.ts', import.meta.url);
   // The script prints the old space of its process, and then of a thread with a manager's limits.

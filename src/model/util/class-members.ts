@@ -14,17 +14,42 @@ export function listClassMembers(value: object, wanted: 'getters' | 'all'): stri
   return members.flatMap(([name, { get }]) => (wanted === 'all' || get !== undefined ? name : []));
 }
 
-/** Matches a private field in the source of a class, but not the call of a private method. */
-const PRIVATE_FIELD = /\bthis\.(#[\w$]+)(?![\w$(])/;
+/** Matches a comment, a string, a template or a regular expression, whose text is no code. */
+const NO_CODE =
+  /\/\/.*|\/\*[^]*?\*\/|(["'`])(?:\\[^]|(?!\1)[^\\])*\1|(?<=(?:[=(,:!&|?]|return)\s{0,2})\/(?:\\.|\[(?:\\.|[^\]\\\n])*\]|[^/\\[\n])+\//g;
+/** Matches a bracket, or a private name with the text around it that says what the name is. */
+const BRACKET_OR_PRIVATE_NAME =
+  /[{([]|[})\]]|(?<before>\.|\bstatic\s+)?(?<name>#[\p{ID_Continue}$]+)(?<after>\s*\(|\s+in\b)?/gu;
 
-/** The name of a private field, such as `#cents`. Only the source of a class reveals such fields. */
+/**
+ * The name of a private field that each instance has, such as `#cents`. Only the source of a class
+ * reveals such fields. Static fields and private methods hold no data of an instance.
+ */
 export function findPrivateField(value: object): string | undefined {
   for (const { constructor: ownClass } of listPrototypes(value)) {
     if (typeof ownClass !== 'function') continue;
-    const name = PRIVATE_FIELD.exec(Function.prototype.toString.call(ownClass))?.[1];
+    const source = Function.prototype.toString.call(ownClass);
+    if (!source.includes('.#')) continue;
+
+    // A field that is only called holds a function, and one that is never used only brands a type.
+    const used = new Set(source.match(/(?<=\.)#[\p{ID_Continue}$]+(?![\p{ID_Continue}$(])/gu));
+    const name = listDeclaredFields(source).find((field) => used.has(field));
     if (name !== undefined) return name;
   }
   return undefined;
+}
+
+/** The private fields that the body of a class declares for its instances. */
+function listDeclaredFields(source: string): string[] {
+  const fields: string[] = [];
+  let depth = 0;
+  for (const match of source.replace(NO_CODE, ' ').matchAll(BRACKET_OR_PRIVATE_NAME)) {
+    const { before, name, after } = match.groups ?? {};
+    if (/[{([]$/.test(match[0])) depth++;
+    else if (name === undefined) depth--;
+    else if (depth === 1 && before === undefined && after === undefined) fields.push(name);
+  }
+  return fields;
 }
 
 /** Whether the object has a class other than `Object`. */

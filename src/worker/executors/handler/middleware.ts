@@ -7,6 +7,7 @@ import type {
   OutputOf,
 } from '../../../protocol/handlers.ts';
 import { checkHandlers } from './describe.ts';
+import { isIterator } from './json-loss.ts';
 
 /** The handler's result. To the compiler, it also says what a middleware added to the context. */
 export interface MiddlewareResult<Added> {
@@ -18,7 +19,7 @@ export interface MiddlewareResult<Added> {
  * A function that wraps each attempt of a handler, including the check of the input. Call `next` to
  * run the remaining middleware and the handler. `next` adds the fields of `added` to the context, and
  * resolves or rejects as the handler does. What the middleware returns becomes the result. If it
- * returns `undefined`, the handler's result counts.
+ * returns `undefined`, the handler's result counts, unless that is a generator that it has read.
  *
  * If the task is suspended, `next` rejects with a `SuspendedError`, and catching that error has no
  * effect on the task. The same is true of other errors that end a handler at a step, such as
@@ -150,23 +151,32 @@ function wrapOnce(middleware: Middleware, inner: Handler): Handler {
 
   return (input, context) => {
     const attempt = context as Partial<Suspendable>;
-    /** The latest call of `next`. A middleware that catches its error has no result to pass on. */
-    let latest: { readonly result: Promise<never>; hasFailed: boolean } | undefined;
+    /** The latest call of `next`. A caught error or a consumed generator leaves no result. */
+    let latest: { readonly result: Promise<never>; hasResult: boolean } | undefined;
 
     const next = (added?: object, follower?: RunFollower) => {
       const { promise: result, resolve, reject } = Promise.withResolvers<never>();
-      const call = { result, hasFailed: false };
+      const call = { result, hasResult: true };
       latest = call;
       const fail = (error: unknown): void => {
-        call.hasFailed = true;
+        call.hasResult = false;
         reject(error);
+      };
+      const succeed = (value: never): void => {
+        onIterated(value, () => {
+          call.hasResult = false;
+        });
+        resolve(value);
       };
 
       try {
         attempt[ON_SUSPENDED]?.(fail, followsRun ? follower : undefined);
         const returned = inner(input, added === undefined ? context : extend(context, added));
         const settled = Promise.resolve(returned as never);
-        settled.finally(() => attempt[NEXT_SETTLED]?.(fail, settled)).then(resolve, fail);
+        settled
+          .finally(() => attempt[NEXT_SETTLED]?.(fail, settled))
+          .then(succeed)
+          .catch(fail);
       } catch (error) {
         fail(error);
       }
@@ -176,7 +186,23 @@ function wrapOnce(middleware: Middleware, inner: Handler): Handler {
     const returned: Promise<unknown> = middleware(input, context, next);
     if (attempt[DROPS_RESULT]) return returned;
     return Promise.resolve(returned).then((value) =>
-      value !== undefined || latest?.hasFailed ? value : latest?.result,
+      value === undefined && latest?.hasResult ? latest.result : value,
     );
   };
+}
+
+/**
+ * Calls `listener` if `value` is an iterator, and somebody reads it. A generator that nobody reads
+ * has not done its work, so it must remain the result, and fail its task.
+ */
+function onIterated(value: unknown, listener: () => void): void {
+  if (!isIterator(value)) return;
+
+  const iterator = value as Iterator<unknown>;
+  const { next } = iterator;
+  const watched: typeof next = (...args) => {
+    listener();
+    return next.apply(iterator, args);
+  };
+  Reflect.defineProperty(iterator, 'next', { value: watched, writable: true, configurable: true });
 }

@@ -56,9 +56,11 @@ install_tools() {
   install_from_conda_forge python python=3.13 django=6.0 ruff=0.16 mypy=1.20 pip uv setuptools \
     sentry-sdk sqlalchemy psycopg aiohttp gunicorn celery redis-py 'fastapi-core>=0.135' uvicorn
   export TEST_PYTHON=$scratch/python/bin/python
+  install_from_conda_forge newest-python python=3.15 'django>=6.0'
+  export NEWEST_PYTHON=$scratch/newest-python/bin/python
   install_from_conda_forge wagtail python=3.13 django=6.0 wagtail=7.3 watchfiles
   export WAGTAIL_PYTHON=$scratch/wagtail/bin/python
-  REQUIRED_TOOLS+=' traefik podman actionlint test_python wagtail'
+  REQUIRED_TOOLS+=' traefik podman actionlint test_python newest_python wagtail'
 }
 
 # Unpacks the Docker of Debian's unstable suite, which has the containerd image store. apt gets lists

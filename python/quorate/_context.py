@@ -2,9 +2,10 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Iterator
+from collections.abc import Coroutine, Iterator
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from ._arguments import reads_arguments_at_once
 from ._errors import NonRetryableError, QuorateError, StoppedError, final_error
 from ._exact import MAX_DEPTH, explain_non_json
 from ._process.attempt import Attempt
@@ -181,9 +182,14 @@ class Context(_Stoppable):
         """Like `get_checkpoint`, without blocking the event loop."""
         return await self._attempt.call_in_thread(lambda: self.get_checkpoint(name, default))
 
-    async def aset_checkpoint(self, name: str, value: Any, *, keep_chunks: bool | None = None) -> None:
+    @reads_arguments_at_once
+    def aset_checkpoint(
+        self, name: str, value: Any, *, keep_chunks: bool | None = None
+    ) -> Coroutine[Any, Any, None]:
         """Like `set_checkpoint`, without blocking the event loop. Calls are stored in their order."""
-        request = self._encode_checkpoint(name, value, keep_chunks)
+        return self._acall(self._encode_checkpoint(name, value, keep_chunks))
+
+    async def _acall(self, request: bytes) -> None:
         await self._attempt.call_in_thread(lambda: self._call(request))
 
     async def aresults(self) -> list[DependencyResult]:

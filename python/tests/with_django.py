@@ -1,5 +1,6 @@
 """The Django backend with real transactions on two databases, and a client that only records its submits."""
 
+import asyncio
 import sys
 import tempfile
 import unittest
@@ -40,6 +41,13 @@ def work(value):
     pass
 
 
+def existing(value):
+    pass
+
+
+later = task(existing)
+
+
 def fail():
     raise ZeroDivisionError
 
@@ -52,7 +60,7 @@ class BackendTests(unittest.TestCase):
             [value] = body["run"]["input"]["args"]
             self.tried.append(value)
             self.bodies.append(body)
-            if value in self.errors:
+            if value in list(self.errors):
                 raise self.errors[value]
             return Submitted("earlier" if value == "unique" else body["id"], existing=False)
 
@@ -147,6 +155,21 @@ class BackendTests(unittest.TestCase):
             self.assertEqual(self.tried, [])
         async_to_sync(work.aenqueue)(2)
         self.assertEqual(self.tried, [1, 2])
+
+    def test_arguments_are_taken_at_the_call(self):
+        mail = {"number": 1}
+        enqueuing = work.aenqueue(mail)
+        with transaction.atomic():
+            work.enqueue(mail)
+            mail["number"] = 2
+        asyncio.run(enqueuing)
+        self.assertEqual(self.tried, [{"number": 1}] * 2)
+
+    def test_a_task_need_not_have_the_name_of_its_function(self):
+        # Since Django 6.1, `__reduce__` leads to an import of that name, which is no task here.
+        with mock.patch.object(type(later), "__reduce_ex__", side_effect=AssertionError):
+            result = later.using(priority=1).enqueue(1)
+        self.assertEqual([self.tried, result.task.func, result.task.priority], [[1], existing, 1])
 
     def test_bad_arguments_raise_inside_the_transaction(self):
         with transaction.atomic():

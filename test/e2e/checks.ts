@@ -137,7 +137,7 @@ export const listParts: ListParts = (size) => [
     what: 'The Python package passes its own tests and can be installed, and ruff and mypy find nothing.',
     tier: 'ci',
     command: runTests([PYTHON_PACKAGE_FILE]),
-    toolsOfSomeTests: ['TEST_PYTHON'],
+    toolsOfSomeTests: ['TEST_PYTHON', 'NEWEST_PYTHON'],
   },
   {
     name: 'e2e-extended',

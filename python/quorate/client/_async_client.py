@@ -3,13 +3,16 @@ from __future__ import annotations
 import asyncio
 import functools
 import time
-from collections.abc import AsyncGenerator, Callable, Coroutine, Sequence
+from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Sequence
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from ._client import QuorateClient
-from ._options import Duration, TaskOptions, TaskRequest, expand_submit, to_limit
+from .._arguments import copy_argument, reads_arguments_at_once
+from ._client import QuorateClient, prepare_workflow
+from ._options import Duration, TaskOptions, TaskRequest, WorkflowOptions, expand_submit, to_limit
 from ._streams import StreamEvent, StreamReader
+from ._submit_batcher import PreparedTask
+from ._submit_many import prepare_many
 from ._tasks import Submitted, Task, find_successor, require_value, wait_timeout_error
 
 if TYPE_CHECKING:
@@ -25,19 +28,13 @@ def _in_thread(
     """Turns a blocking method of QuorateClient into a coroutine that uses the client's threads."""
 
     @functools.wraps(method)
-    async def call(
+    def call(
         self: AsyncQuorateClient, /, *args: _Arguments.args, **kwargs: _Arguments.kwargs
-    ) -> _Value:
-        client, began = self._client, time.monotonic()
-        session = client._session
+    ) -> Coroutine[Any, Any, _Value]:
+        args, kwargs = copy_argument((args, kwargs))
+        return self._call_in_thread(lambda client: method(client, *args, **kwargs))
 
-        def run() -> _Value:
-            session.managers.check_answered_since(began)
-            return method(client, *args, **kwargs)
-
-        return await asyncio.wrap_future(session.threads.submit(run))
-
-    return call
+    return reads_arguments_at_once(call)
 
 
 class AsyncQuorateClient:
@@ -47,6 +44,8 @@ class AsyncQuorateClient:
     sent share a request, but each has its own outcome. The submits to one group are stored in the
     order in which they started. Waits and streams do not occupy any of those threads. If you cancel
     a call, the cluster may still carry it out.
+
+    A method reads its arguments when you call it, so you may change them before you await the call.
     """
 
     def __init__(
@@ -58,7 +57,6 @@ class AsyncQuorateClient:
     ) -> None:
         self._client = QuorateClient(managers, token, request_timeout=request_timeout)
 
-    submit_many = _in_thread(QuorateClient.submit_many)
     list_tasks = _in_thread(QuorateClient.list_tasks)
     retry = _in_thread(QuorateClient.retry)
     rerun = _in_thread(QuorateClient.rerun)
@@ -67,7 +65,6 @@ class AsyncQuorateClient:
     update_tasks = _in_thread(QuorateClient.update_tasks)
     delete_tasks = _in_thread(QuorateClient.delete_tasks)
     signal = _in_thread(QuorateClient.signal)
-    submit_workflow = _in_thread(QuorateClient.submit_workflow)
     get_workflow = _in_thread(QuorateClient.get_workflow)
     list_workflow_tasks = _in_thread(QuorateClient.list_workflow_tasks)
     get_queue = _in_thread(QuorateClient.get_queue)
@@ -84,26 +81,60 @@ class AsyncQuorateClient:
     run_schedule = _in_thread(QuorateClient.run_schedule)
     delete_schedule = _in_thread(QuorateClient.delete_schedule)
 
-    async def submit(
+    async def _call_in_thread(self, call: Callable[[QuorateClient], _Value]) -> _Value:
+        client, began = self._client, time.monotonic()
+        session = client._session
+
+        def run() -> _Value:
+            session.managers.check_answered_since(began)
+            return call(client)
+
+        return await asyncio.wrap_future(session.threads.submit(run))
+
+    # PERF: the submits serialize their inputs at once, which saves a copy.
+
+    @reads_arguments_at_once
+    def submit(
         self, task: str | TaskRequest, /, input: Any = None, **options: Unpack[TaskOptions]
-    ) -> Submitted:
+    ) -> Coroutine[Any, Any, Submitted]:
         """See QuorateClient.submit."""
+        return self._submit(PreparedTask(expand_submit(task, input, options)))
+
+    async def _submit(self, task: PreparedTask) -> Submitted:
         session = self._client._session
-        submitted = await session.submits.add(lambda: expand_submit(task, input, options))
+        submitted = await session.submits.add(task)
         session.waits.forget_snapshot(submitted.id)
         return submitted
 
-    async def run(
+    @reads_arguments_at_once
+    def submit_many(self, tasks: Iterable[TaskRequest]) -> Coroutine[Any, Any, list[Submitted]]:
+        """See QuorateClient.submit_many."""
+        submissions = prepare_many(tasks)
+        return self._call_in_thread(lambda client: client._send_many(submissions))
+
+    @reads_arguments_at_once
+    def submit_workflow(
+        self, tasks: Sequence[TaskRequest], **options: Unpack[WorkflowOptions]
+    ) -> Coroutine[Any, Any, Submitted]:
+        """See QuorateClient.submit_workflow."""
+        workflow = prepare_workflow(tasks, options)
+        return self._call_in_thread(lambda client: client._send_workflow(workflow))
+
+    @reads_arguments_at_once
+    def run(
         self,
         name: str,
         input: Any = None,
         *,
         wait_timeout: Duration | None = None,
         **options: Unpack[TaskOptions],
-    ) -> Any:
+    ) -> Coroutine[Any, Any, Any]:
         """See QuorateClient.run."""
         seconds = to_limit(wait_timeout, "wait_timeout")
-        id = (await self.submit(name, input, **options)).id
+        return self._run(PreparedTask(expand_submit(name, input, options)), seconds)
+
+    async def _run(self, prepared: PreparedTask, seconds: float | None) -> Any:
+        id = (await self._submit(prepared)).id
         began = time.monotonic()
 
         task = await self._wait(id, seconds, began)

@@ -33,7 +33,7 @@ from ._queues import QueueLimits, convert_limits
 from ._read_ahead import ReadAheadWaits
 from ._streams import StreamEvent, StreamReader, StreamWaits
 from ._submit_batcher import SubmitBatcher
-from ._submit_many import submit_many
+from ._submit_many import Submission, prepare, prepare_many, submit_many
 from ._tasks import Submitted, Task, find_successor, require_value, to_submitted, to_task, wait_timeout_error
 
 if TYPE_CHECKING:
@@ -54,6 +54,10 @@ def _await_future(
         raise wait_timeout_error(id, timeout) from None
     finally:
         future.cancel()
+
+
+def prepare_workflow(tasks: Sequence[TaskRequest], options: WorkflowOptions) -> Submission:
+    return prepare(convert({"tasks": tasks, **options}, WorkflowRequest))
 
 
 class _Session:
@@ -131,9 +135,11 @@ class QuorateClient:
             query["cursor"] = page["cursor"]
 
     def _submit(self, route: str, body: dict[str, Any], original_id: str = "") -> Submitted:
-        id = body.setdefault("id", str(uuid.uuid4()))
+        return self._send(route, body.setdefault("id", str(uuid.uuid4())), body, original_id)
+
+    def _send(self, route: str, id: str, body: dict[str, Any] | bytes, original_id: str = "") -> Submitted:
         try:
-            response = self._call(route, original_id, body)
+            response = self._session.managers.call(route, original_id, body)
         except QuorateError as error:
             error.task_id = id
             raise
@@ -159,8 +165,11 @@ class QuorateClient:
         tasks are independent: if some are rejected, the others are still stored. The call then
         raises TasksRejectedError, whose `results` say what has happened to each task.
         """
+        return self._send_many(prepare_many(tasks))
+
+    def _send_many(self, submissions: list[Submission]) -> list[Submitted]:
         session = self._session
-        submitted = submit_many(session.managers, tasks)
+        submitted = submit_many(session.managers, submissions)
         session.waits.expect(submitted)
         return submitted
 
@@ -345,7 +354,12 @@ class QuorateClient:
         it in `depends_on`. Raises the same errors as `submit`, and QuorateError:
         dependencyNotFound.
         """
-        return self._submit("submitWorkflow", convert({"tasks": tasks, **options}, WorkflowRequest))
+        return self._send_workflow(prepare_workflow(tasks, options))
+
+    def _send_workflow(self, workflow: Submission) -> Submitted:
+        if isinstance(workflow.outcome, QuorateError):
+            raise workflow.outcome
+        return self._send("submitWorkflow", workflow.id, workflow.json)
 
     def get_workflow(self, id: str) -> dict[str, Any]:
         """The WorkflowView of a workflow or array. Raises QuorateError: workflowNotFound."""

@@ -16,7 +16,6 @@ import asyncio
 import threading
 import time
 from collections import deque
-from collections.abc import Callable
 from concurrent.futures import Executor
 from dataclasses import dataclass
 from typing import Any
@@ -31,14 +30,22 @@ from ._tasks import Submitted
 _MAX_BATCH_BYTES = 256 << 10
 
 
+class PreparedTask:
+    """A task as it was at the call of `submit`. `request` is in the form of the HTTP API."""
+
+    def __init__(self, request: dict[str, Any]) -> None:
+        self.submission = prepare(request)
+        self.is_array = "array" in request
+        self.group = str(request["group"]) if "group" in request else None
+        if isinstance(self.submission.outcome, QuorateError):
+            raise self.submission.outcome
+
+
 @dataclass
 class _Waiting:
-    build_request: Callable[[], dict[str, Any]]
+    task: PreparedTask
     future: asyncio.Future[Submitted]
     began: float
-    submission: Submission | None = None
-    is_array: bool = False
-    group: str | None = None
 
 
 _Batch = list[tuple[Submission, "asyncio.Future[Submitted]"]]
@@ -58,14 +65,13 @@ class SubmitBatcher:
         self._groups_in_flight: set[str] = set()
         self._groups_released = threading.Condition(self._lock)
 
-    def add(self, build_request: Callable[[], dict[str, Any]]) -> asyncio.Future[Submitted]:
-        """`build_request` runs in a thread, so that a large input does not block the event loop."""
+    def add(self, task: PreparedTask) -> asyncio.Future[Submitted]:
         future: asyncio.Future[Submitted] = asyncio.get_running_loop().create_future()
         with self._lock:
             if not self._has_taker:
                 self._threads.submit(self._run_sender)
                 self._has_taker = True
-            self._queue.append(_Waiting(build_request, future, time.monotonic()))
+            self._queue.append(_Waiting(task, future, time.monotonic()))
         return future
 
     def _run_sender(self) -> None:
@@ -97,25 +103,25 @@ class SubmitBatcher:
         size = 0
         while self._queue and len(batch) < MAX_TASKS_PER_REQUEST:
             waiting = self._queue.popleft()
-            submission = self._prepare(waiting)
-            if submission is None:
+            task = waiting.task
+            if not self._is_still_wanted(waiting):
                 continue
 
-            if waiting.group in self._groups_in_flight:
+            if task.group in self._groups_in_flight:
                 self._queue.appendleft(waiting)
                 if batch:
                     break
-                self._wait_for_group(waiting.group)
+                self._wait_for_group(task.group)
                 continue
 
             # An array fills its batch, because the response waits until all of its elements exist.
-            size += _MAX_BATCH_BYTES if waiting.is_array else len(submission.json)
+            size += _MAX_BATCH_BYTES if task.is_array else len(task.submission.json)
             if batch and size > _MAX_BATCH_BYTES:
                 self._queue.appendleft(waiting)
                 break
-            batch.append((submission, waiting.future))
-            if waiting.group:
-                groups.add(waiting.group)
+            batch.append((task.submission, waiting.future))
+            if task.group:
+                groups.add(task.group)
 
         with self._lock:
             self._groups_in_flight |= groups
@@ -125,23 +131,17 @@ class SubmitBatcher:
         with self._groups_released:
             self._groups_released.wait_for(lambda: group not in self._groups_in_flight)
 
-    def _prepare(self, waiting: _Waiting) -> Submission | None:
-        """Returns None for a submit that was cancelled, or that fails before it is sent."""
+    def _is_still_wanted(self, waiting: _Waiting) -> bool:
+        """False for a submit that was cancelled, or that has waited through an outage."""
         if waiting.future.cancelled():
-            return None
+            return False
 
         try:
-            if waiting.submission is None:
-                request = waiting.build_request()
-                waiting.submission, waiting.is_array = prepare(request), "array" in request
-                waiting.group = str(request["group"]) if "group" in request else None
-            if isinstance(waiting.submission.outcome, QuorateError):
-                raise waiting.submission.outcome
             self._managers.check_answered_since(waiting.began)
-        except Exception as error:
+        except QuorateError as error:
             self._handover.settle(waiting.future, error)
-            return None
-        return waiting.submission
+            return False
+        return True
 
     def _send(self, batch: _Batch) -> None:
         submissions = [submission for submission, _ in batch]

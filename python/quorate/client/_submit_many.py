@@ -47,8 +47,11 @@ class Submission:
         self.outcome.task_id = self.id
 
 
-def submit_many(managers: Managers, tasks: Iterable[TaskRequest]) -> list[Submitted]:
-    submissions = [prepare(expand_task(task)) for task in tasks]
+def prepare_many(tasks: Iterable[TaskRequest]) -> list[Submission]:
+    return [prepare(expand_task(task)) for task in tasks]
+
+
+def submit_many(managers: Managers, submissions: list[Submission]) -> list[Submitted]:
     send_in_order(managers, submissions)
 
     outcomes = [submission.outcome for submission in submissions if submission.outcome is not None]

@@ -4,16 +4,18 @@ import copy
 import functools
 import re
 import uuid
+from collections.abc import Coroutine
 from typing import Any
 
 from asgiref.sync import sync_to_async
 from django.core.exceptions import ImproperlyConfigured
-from django.tasks import DEFAULT_TASK_QUEUE_NAME
+from django.tasks import DEFAULT_TASK_QUEUE_NAME, Task
 from django.tasks.backends.base import BaseTaskBackend
 from django.tasks.exceptions import TaskResultDoesNotExist
 from django.tasks.signals import task_enqueued
 from django.utils import timezone
 
+from .._arguments import reads_arguments_at_once
 from ..client import QuorateClient, QuorateError
 from ..client._managers import encode_body
 from ..client._options import expand_task
@@ -44,6 +46,17 @@ def _to_name(prefix: str, path: str) -> str:
     return f"{prefix}:{path}" if prefix else path
 
 
+class QuorateTask(Task):  # type: ignore[misc]
+    """Django's own `aenqueue` would read its arguments only when it is awaited."""
+
+    __slots__ = ()
+
+    @reads_arguments_at_once
+    def aenqueue(self, /, *args: Any, **kwargs: Any) -> Coroutine[Any, Any, Any]:
+        enqueuing: Coroutine[Any, Any, Any] = self.get_backend().aenqueue(self, args, kwargs)
+        return enqueuing
+
+
 class QuorateBackend(BaseTaskBackend):  # type: ignore[misc]
     """A backend for `django.tasks` that submits tasks to a Quorate cluster.
 
@@ -57,6 +70,7 @@ class QuorateBackend(BaseTaskBackend):  # type: ignore[misc]
     skip_apps           the installed apps whose module `tasks` must not be imported
     """
 
+    task_class = QuorateTask
     supports_defer = True
     supports_async_task = True
     supports_get_result = True
@@ -121,9 +135,12 @@ class QuorateBackend(BaseTaskBackend):  # type: ignore[misc]
             submit.announce()
         return submit.result
 
-    async def aenqueue(self, task: Any, args: Any, kwargs: Any) -> Any:
+    @reads_arguments_at_once
+    def aenqueue(self, task: Any, args: Any, kwargs: Any) -> Coroutine[Any, Any, Any]:
         """Like `enqueue`. It submits in another thread, so that a failover cannot block the async ORM."""
-        submit = self._prepare(task, args, kwargs)
+        return self._asend(self._prepare(task, args, kwargs))
+
+    async def _asend(self, submit: Submit) -> Any:
         # Only the thread of the ORM can see its transactions.
         is_deferred = self._enqueues_on_commit and await sync_to_async(defer_to_commit)(submit)
         if not is_deferred:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import builtins
-import copy
+import dataclasses
 from datetime import datetime, timezone
 from typing import Any
 
@@ -36,9 +36,11 @@ def copy_with(frozen: Any, **fields: Any) -> Any:
     """Copies a frozen dataclass, and changes some fields.
 
     This skips Django's checks, because an operator or schedule may have chosen any queue or priority.
+    `copy.copy` would not do: since Django 6.1, it imports a task again by the path of its function.
     """
-    result = copy.copy(frozen)
-    for name, value in fields.items():
+    result = object.__new__(type(frozen))
+    declared = {field.name: getattr(frozen, field.name) for field in dataclasses.fields(frozen)}
+    for name, value in {**getattr(frozen, "__dict__", {}), **declared, **fields}.items():
         object.__setattr__(result, name, value)
     return result
 

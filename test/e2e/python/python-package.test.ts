@@ -29,6 +29,17 @@ t.test("the Django backend's tests pass", needsPackages('django'), async (t) => 
   t.match(await run(PYTHON, ['-m', 'unittest', 'tests.with_django']), /^Ran \d\d+ tests.*^OK$/ms);
 });
 
+const { NEWEST_PYTHON = '' } = process.env;
+t.test(
+  'both pass with the newest Python and Django, and use nothing that is deprecated',
+  { skip: NEWEST_PYTHON === '' && 'NEWEST_PYTHON names no interpreter' },
+  async (t) => {
+    const unittest = ['-W', 'error::DeprecationWarning', '-m', 'unittest'];
+    for (const tests of [['discover', 'tests'], ['tests.with_django']])
+      t.match(await run(NEWEST_PYTHON, [...unittest, ...tests]), /^Ran \d\d+ tests.*^OK$/ms);
+  },
+);
+
 t.test('ruff and mypy find nothing', needsPackages('ruff', 'mypy'), async (t) => {
   for (const command of ['ruff check ..', 'ruff format --check ..', 'mypy'])
     await t.resolves(run(PYTHON, ['-m', ...command.split(' ')]));

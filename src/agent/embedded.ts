@@ -7,7 +7,7 @@
 import { existsSync } from 'node:fs';
 import { MessageChannel } from 'node:worker_threads';
 import { createTrust } from '../client/access/trust.ts';
-import { replaceTemporal } from '../client/temporal.ts';
+import { copyRequest } from '../client/copy-request.ts';
 import { createHttpTransport } from '../client/transport/http-call.ts';
 import { LocalTransport } from '../client/transport/local.ts';
 import { ConfigError } from '../manager/shared/config.ts';
@@ -96,7 +96,7 @@ export class EmbeddedAgent {
 
     this.running = new RunningAgent({
       manager: {
-        flags: { ...replaceTemporal(options.manager), dataDir, name, listen, initialCluster },
+        flags: { ...copyRequest(options.manager), dataDir, name, listen, initialCluster },
         token: options.token?.trim(),
         usesSocket: listen === undefined && initialCluster === undefined,
         logsDebug: false,
@@ -310,7 +310,7 @@ function listFixedOptions({ manager = {}, worker = {} }: AgentOptions): unknown[
   const { labels, secrets, volumes, maxLogSize, capacity } = worker;
   const logs = [maxLogSize, worker.printTaskOutput];
   return [
-    replaceTemporal(manager),
+    copyRequest(manager),
     labels,
     secrets,
     volumes,

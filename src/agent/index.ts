@@ -1,7 +1,9 @@
 /** `quorate-cluster/agent`: a whole installation inside an application (docs/operations/agent.md). */
+import { copyValue } from '../client/copy-value.ts';
 import { QuorateClient } from '../client/quorate-client.ts';
 import type { Handlers } from '../protocol/handlers.ts';
 import type { WorkerCloseOptions } from '../worker/options.ts';
+import { copyWorkerOptions } from '../worker/options.ts';
 import type { Worker } from '../worker/worker.ts';
 import { shareAgent } from './embedded.ts';
 import { type AgentOptions, checkAgentOptions } from './options.ts';
@@ -57,9 +59,14 @@ export interface Agent<HandlerMap extends Handlers = Handlers> {
  * again.
  */
 export async function startAgent<HandlerMap extends Handlers = Handlers>(
-  options: AgentOptions<HandlerMap>,
+  given: AgentOptions<HandlerMap>,
 ): Promise<Agent<HandlerMap>> {
-  checkAgentOptions(options);
+  checkAgentOptions(given);
+  const options = {
+    ...given,
+    ...(given.manager && { manager: copyValue(given.manager) }),
+    ...(given.worker && { worker: copyWorkerOptions(given.worker) }),
+  };
   const { handlers, middleware = [], signal } = options;
   signal?.throwIfAborted();
 

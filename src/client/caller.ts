@@ -5,12 +5,13 @@ import type { RouteName } from '../protocol/routes.ts';
 import type { UnaryTransport } from '../protocol/transport.ts';
 import { type Clock, systemClock } from '../shared/clock.ts';
 import { type Random, systemRandom } from '../shared/random.ts';
+import { copyRequest } from './copy-request.ts';
+import { copyValue } from './copy-value.ts';
 import { parseDurationOption } from './duration.ts';
 import { createList, type List } from './list.ts';
 import { Managers } from './managers/find-leader.ts';
 import { mapTasks } from './short-forms.ts';
 import { withPayload } from './tasks/payloads.ts';
-import { replaceTemporal } from './temporal.ts';
 import {
   execute,
   type OperationResult,
@@ -97,7 +98,7 @@ export class Caller {
     const body = ROUTES_WITH_TASKS.includes(name)
       ? mapTasks(given, (task) => withPayload(task))
       : given;
-    const request = replaceTemporal({ params, query, body }) as RequestInput<Name>;
+    const request = copyRequest({ params, query, body }) as RequestInput<Name>;
     return execute(this.context, name, request, limits);
   }
 
@@ -122,7 +123,8 @@ export class Caller {
     itemsOf: (page: ResponseOf<Name>) => readonly Item[],
     keyOf?: (item: Item) => string,
   ): List<Item> {
-    const given: { readonly limit?: number } = input.query ?? {};
+    // The list requests its pages later, and a request only copies what it sends.
+    const given: { readonly limit?: number } = copyValue(input.query ?? {});
     const { limit } = given;
     const pageSize = PAGE_SIZES[name];
     const query =

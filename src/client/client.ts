@@ -5,6 +5,7 @@ import type { ApplyResult, Manifest } from '../protocol/schemas/services.ts';
 import { type ClientOptions, checkFinite } from './caller.ts';
 import { limitArguments } from './check-arguments.ts';
 import { checkOptions, requireFields, requireValues } from './check-options.ts';
+import { copyValue } from './copy-value.ts';
 import { type EventOptions, follow } from './events.ts';
 import type { AnyWork, ByHandler, ManifestOf } from './handler-types.ts';
 import type { List } from './list.ts';
@@ -134,7 +135,7 @@ export class Client<
    * is the oldest cursor that still works.
    */
   events(options: ByHandler<EventOptions, Name> = {}): AsyncGenerator<EventView, void, undefined> {
-    return follow(this.caller.context, toQuery(options), this.caller.timeoutMs);
+    return follow(this.caller.context, toQuery(copyValue(options)), this.caller.timeoutMs);
   }
 
   /**

@@ -1,5 +1,6 @@
 import { types } from 'node:util';
 import { v7 } from 'uuid';
+import type { Compression } from '../model/tasks/payload.ts';
 import type { Duration } from '../model/text/durations.ts';
 import { parsePayload, stringifyPayload, toBigInt } from '../model/util/json-numbers.ts';
 import { QuorateError } from '../protocol/errors.ts';
@@ -17,8 +18,9 @@ import { uuidBytes } from '../shared/random.ts';
 import type { ClientOptions } from './caller.ts';
 import { checkOptions, type OptionNames } from './check-options.ts';
 import { Client } from './client.ts';
+import { copyValue } from './copy-value.ts';
 import { parseDurationOption } from './duration.ts';
-import { TaskFailedError, TasksRejectedError, toRefusedResult } from './errors.ts';
+import { TaskFailedError, TasksRejectedError, toRefusedResult, withTaskId } from './errors.ts';
 import type {
   AnyWork,
   HandlerArgs,
@@ -32,6 +34,7 @@ import { type AnyWorkflow, type SendWorkflow, WorkflowsApi } from './resources/w
 import { expandTask, isFields } from './short-forms.ts';
 import { checkJsonInput } from './tasks/check-input.ts';
 import { GroupOrder, getOrderKey } from './tasks/group-order.ts';
+import { type CheckTask, checkAndSend, prepareTask } from './tasks/payloads.ts';
 import { mayCancel } from './tasks/shared-task.ts';
 import type { WaitOptions } from './tasks/wait.ts';
 import { SubmitTransport } from './transport/submit-socket.ts';
@@ -41,6 +44,9 @@ import { Workflow, type WorkflowOptions } from './workflow.ts';
  * A function that wraps the submit of each task. The task already has its id at that point. Call
  * `next` with the task or with a changed copy to submit it. `next` rejects if the cluster rejects
  * the task. However the caller has written the task, its `run` has the form of the HTTP API here.
+ *
+ * The task is a copy of what the caller has passed, with the same classes. An instance with private
+ * fields cannot be copied, so convert it before your first `await`.
  */
 export type ClientMiddleware = (
   task: TaskWithId,
@@ -90,7 +96,7 @@ export interface RunOptions extends Omit<WaitOptions, 'timeout'> {
 /** What happens to a task after it has passed the middleware and the checks. */
 interface SubmitOptions {
   /** Called just before the task is queued for the next request. */
-  readonly onQueued?: (task: TaskWithId) => void;
+  readonly onQueued?: () => void;
   /** Lets the manager hold its response briefly, to include the result of a quick task. */
   readonly awaitsResult?: boolean;
   /** Identifies the call of `submitMany`, whose tasks must stay in order. */
@@ -98,6 +104,9 @@ interface SubmitOptions {
   /** Takes a task of a workflow, which is not queued on its own. */
   readonly deliver?: (task: TaskWithId) => Promise<SubmitResult>;
 }
+
+/** Submits a task as it was when the caller passed it, however much later this is called. */
+type SubmitLater = (options: SubmitOptions) => Promise<SubmitResult>;
 
 /** A workflow whose tasks are being collected. */
 interface WorkflowDraft {
@@ -163,7 +172,7 @@ export class QuorateClient<
     super({ ...options, transport: options.transport ?? (ownTransport as UnaryTransport) });
     this.#ownTransport = ownTransport;
     this.#handlers = options.handlers ?? null;
-    this.#middleware = middleware;
+    this.#middleware = [...middleware];
     this.#groupOrder = new GroupOrder(middleware.length > 0);
   }
 
@@ -185,8 +194,11 @@ export class QuorateClient<
     input?: unknown,
     options?: TaskOptions,
   ): Promise<SubmitResult> {
-    if (typeof taskOrName === 'string')
-      return this.#submitInGroupOrder({ ...options, name: taskOrName, input });
+    if (typeof taskOrName === 'string') {
+      // PERF: adding the id later would copy the task once more.
+      const { id = this.createTaskId() } = options ?? {};
+      return this.#submitInGroupOrder({ ...options, name: taskOrName, input, id });
+    }
     if (isOptions(input)) return rejectOptions('submit', input);
     return this.#submitInGroupOrder(taskOrName);
   }
@@ -227,6 +239,8 @@ export class QuorateClient<
       } catch (error) {
         return Promise.resolve(toRefusedResult(given.id, error));
       }
+      const id = task?.id ?? '';
+      const submitLater = this.#take(task, { mayWait: true });
 
       const previousQueued = lastQueued;
       const { promise: queued, resolve } = Promise.withResolvers<void>();
@@ -239,11 +253,11 @@ export class QuorateClient<
           releaseGroup();
           startNext();
         };
-        return this.#submitThroughMiddleware(task, { list, onQueued });
+        return submitLater({ list, onQueued });
       };
       const result = this.#groupOrder
         .inTurn(getOrderKey(task), submit)
-        .catch((error) => toRefusedResult(task?.id ?? '', error));
+        .catch((error) => toRefusedResult(id, error));
       // A task that is refused never gets queued, and must not hold up the next task.
       result.then(startNext, startNext);
       return result;
@@ -271,7 +285,8 @@ export class QuorateClient<
     signal?.throwIfAborted();
 
     const request = {
-      ...rest,
+      // Only an abort reads the options again.
+      ...(signal ? copyValue(rest) : rest),
       id: rest.id ?? this.createTaskId(),
       // With this id, the managers know whether another caller shares the task (shared-task.ts).
       ...(signal && { callerId: this.createTaskId() }),
@@ -327,10 +342,22 @@ export class QuorateClient<
    * response resolves the `next` of every middleware.
    */
   async #submitWorkflow(
-    workflow: AnyWorkflow,
+    given: AnyWorkflow,
     sendWorkflow: SendWorkflow,
   ): Promise<SubmittedWorkflow> {
-    const { id = this.createTaskId() } = workflow;
+    const { id = this.createTaskId() } = given;
+    if (this.#middleware.length === 0) {
+      const tasks = [...(given.tasks ?? [])];
+      const check: CheckTask = (task) => this.#checkInputs(task);
+      return checkAndSend<AnyWorkflow, SubmittedWorkflow>(
+        { ...given, id, tasks },
+        tasks,
+        check,
+        sendWorkflow,
+      );
+    }
+
+    const workflow = copyValue(given);
     const { promise: submitted, resolve: resolveSubmitted } =
       Promise.withResolvers<SubmittedWorkflow>();
     const draft: WorkflowDraft = { id, tasks: [], middlewareCalls: [], submitted };
@@ -345,12 +372,6 @@ export class QuorateClient<
 
   /** Adds a task to the draft. Resolves while the task's middleware is still waiting in `next`. */
   async #collectTask(draft: WorkflowDraft, task: TaskWithId): Promise<void> {
-    if (this.#middleware.length === 0) {
-      await this.#checkInputs(task);
-      draft.tasks.push(task);
-      return;
-    }
-
     // Middleware sees the id that the task will have in the cluster.
     const fullId = `${draft.id}:${task.id}`;
     await new Promise<void>((resolve, reject) => {
@@ -386,11 +407,22 @@ export class QuorateClient<
     }
 
     const key = getOrderKey(task);
-    if (key === null) return this.#submitThroughMiddleware(task, { awaitsResult });
+    const submitLater = this.#take(task, { mayWait: key !== null && !this.#groupOrder.isEmpty });
+    if (key === null) return submitLater({ awaitsResult });
     // A response that waited for the task's result would hold back the next submit of its group.
-    return this.#groupOrder.inTurn(key, (onQueued) =>
-      this.#submitThroughMiddleware(task, { onQueued }),
-    );
+    return this.#groupOrder.inTurn(key, (onQueued) => submitLater({ onQueued }));
+  }
+
+  /** Takes a task from its caller. PERF: only middleware needs a copy of the input. */
+  #take(task: TaskWithId, { mayWait }: { readonly mayWait: boolean }): SubmitLater {
+    if (this.#middleware.length === 0) return this.#check(task, mayWait, this.compression);
+
+    try {
+      const copy = copyValue(task);
+      return (options) => this.#submitThroughMiddleware(copy, options);
+    } catch (error) {
+      return () => Promise.reject(error);
+    }
   }
 
   /** Runs the middleware from `index` on, checks the input, and queues or delivers the task. */
@@ -399,22 +431,39 @@ export class QuorateClient<
     options: SubmitOptions,
     index = 0,
   ): Promise<SubmitResult> {
-    try {
-      const middleware = this.#middleware[index];
-      if (middleware !== undefined)
-        return middleware(task, (changed) =>
-          this.#submitThroughMiddleware(changed, options, index + 1),
-        );
+    const middleware = this.#middleware[index];
+    if (middleware === undefined) {
+      // The tasks of a workflow wait for each other, and their route does not take zstd.
+      const isMember = options.deliver !== undefined;
+      return this.#check(task, isMember, isMember ? 'br' : this.compression)(options);
+    }
 
-      const send = (): Promise<SubmitResult> => {
-        options.onQueued?.(task);
-        if (options.deliver !== undefined) return options.deliver(task);
-        return this.submitOne(task, options.awaitsResult, options.list);
-      };
-      const checking = this.#checkInputs(task);
-      return checking === null ? send() : checking.then(send);
+    try {
+      return middleware(task, (changed) =>
+        this.#submitThroughMiddleware(changed, options, index + 1),
+      );
     } catch (error) {
       return Promise.reject(error);
+    }
+  }
+
+  /** Starts the check of the input. A task that will not be queued at once is serialized now. */
+  #check(given: TaskWithId, mayWait: boolean, compression: Compression): SubmitLater {
+    try {
+      const checking = this.#checkInputs(given);
+      // The rejection reaches the caller only in the task's turn.
+      checking?.catch(() => {});
+      const task = mayWait || checking !== null ? prepareWithId(given, compression) : given;
+
+      return ({ onQueued, deliver, awaitsResult, list }) => {
+        const send = (): Promise<SubmitResult> => {
+          onQueued?.();
+          return deliver === undefined ? this.submitOne(task, awaitsResult, list) : deliver(task);
+        };
+        return checking === null ? send() : checking.then(send);
+      };
+    } catch (error) {
+      return () => Promise.reject(error);
     }
   }
 
@@ -456,6 +505,14 @@ export class QuorateClient<
       this.#idSeq++;
     }
     return v7({ msecs: this.#lastIdAt, seq: this.#idSeq, random: uuidBytes(random) });
+  }
+}
+
+function prepareWithId(task: TaskWithId, compression: Compression): TaskWithId {
+  try {
+    return prepareTask(task, compression);
+  } catch (error) {
+    throw withTaskId(error, task.id);
   }
 }
 

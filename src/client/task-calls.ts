@@ -1,4 +1,5 @@
 import { type ErrorGroup, ErrorGroupTotals } from '../model/tasks/error-groups.ts';
+import type { Compression } from '../model/tasks/payload.ts';
 import { fromProblem, QuorateError } from '../protocol/errors.ts';
 import type { QueryOf, ResponseOf } from '../protocol/http.ts';
 import type {
@@ -10,6 +11,7 @@ import type {
 } from '../protocol/schemas/tasks.ts';
 import { Caller, type ClientOptions } from './caller.ts';
 import { checkOptions, describeType, requireFilter } from './check-options.ts';
+import { copyValue } from './copy-value.ts';
 import { TasksRejectedError, toErrorCode, toRefusedResult, withTaskId } from './errors.ts';
 import type { AnyWork, ByHandler, TaskWithId } from './handler-types.ts';
 import { createList, type List } from './list.ts';
@@ -17,12 +19,11 @@ import { expandTask, isFields } from './short-forms.ts';
 import { type StreamEvent, type StreamOptions, StreamReader } from './stream.ts';
 import { Followers } from './tasks/log-polls.ts';
 import { type FetchLogPage, type LogChunk, type LogOptions, readLog } from './tasks/logs.ts';
-import { estimateBytes, withPayload } from './tasks/payloads.ts';
+import { estimateBytes, prepareTask } from './tasks/payloads.ts';
 import { TaskReader } from './tasks/read.ts';
 import { getSuccessor } from './tasks/shared-task.ts';
 import { SubmitBatcher } from './tasks/submit-batcher.ts';
 import { type GetTaskOptions, TaskWaiter, type WaitOptions } from './tasks/wait.ts';
-import { replaceTemporal } from './temporal.ts';
 import { toQuery } from './transport/request.ts';
 
 /** Selects tasks, which must match all given fields. `serviceId` and `undo` are a preview. */
@@ -79,6 +80,11 @@ export class TaskCalls<Name extends string, Work extends AnyWork> {
    */
   submit(task: TaskWithId<Work>): Promise<SubmitResult> {
     return this.submitOne(task);
+  }
+
+  /** @internal How to compress the input of a task that is submitted on its own. */
+  protected get compression(): Compression {
+    return this.#batcher.compression;
   }
 
   /**
@@ -189,9 +195,10 @@ export class TaskCalls<Name extends string, Work extends AnyWork> {
   /** Like waitFor, but if a `coalesce` task is replaced, it waits for the replacement instead. */
   async waitForLatest(id: string, options: WaitOptions = {}): Promise<TaskView> {
     const startedAt = this.caller.context.clock.nowMs();
+    const laterOptions = { ...options };
     let task = await this.waitFor(id, options);
     for (let next = getSuccessor(task); next !== null; next = getSuccessor(task))
-      task = await this.#waiter.waitFor(next, options, startedAt);
+      task = await this.#waiter.waitFor(next, laterOptions, startedAt);
     return task;
   }
 
@@ -216,15 +223,15 @@ export class TaskCalls<Name extends string, Work extends AnyWork> {
    * the last has `limit` tasks (1 to 1000, default 100).
    */
   async getTaskPage(filter: TaskFilter<Name> = {}): Promise<TaskPage> {
-    const { limit = 100 } = filter;
+    const { limit = 100, ...query } = copyValue(filter);
     // Collect the tasks by id, because a task that finishes between two requests is found twice.
     const found = new Map<string, TaskView>();
-    let page = await this.scanTasks({ ...filter, limit });
+    let page = await this.scanTasks({ ...query, limit });
     for (;;) {
       for (const task of page.tasks) found.set(task.id, task);
       if (page.cursor === null || found.size >= limit)
         return { ...page, tasks: [...found.values()] };
-      page = await this.scanTasks({ ...filter, limit: limit - found.size, cursor: page.cursor });
+      page = await this.scanTasks({ ...query, limit: limit - found.size, cursor: page.cursor });
     }
   }
 
@@ -261,7 +268,7 @@ export class TaskCalls<Name extends string, Work extends AnyWork> {
         { params: { id }, query },
         { ...this.caller.limitsFor(query.wait), ...limits },
       );
-    return readLog(fetchPage, options, this.caller.context.clock, this.#followers);
+    return readLog(fetchPage, copyValue(options), this.caller.context.clock, this.#followers);
   }
 
   /**
@@ -279,7 +286,7 @@ export class TaskCalls<Name extends string, Work extends AnyWork> {
     options: StreamOptions = {},
   ): AsyncGenerator<StreamEvent<Chunk>, void, undefined> {
     checkOptions('stream', options, { follow: true, signal: true });
-    return this.#streams.read(id, options) as AsyncGenerator<StreamEvent<Chunk>>;
+    return this.#streams.read(id, { ...options }) as AsyncGenerator<StreamEvent<Chunk>>;
   }
 
   /**
@@ -324,7 +331,7 @@ export class TaskCalls<Name extends string, Work extends AnyWork> {
       throw new QuorateError('invalidRequest', `maxTasks: expected at least 1, got ${maxTasks}`);
 
     const totals = new ErrorGroupTotals();
-    let query = toQuery<QueryOf<'listFailures'>>(filter);
+    let query = toQuery<QueryOf<'listFailures'>>(copyValue(filter));
     for (;;) {
       const { groups, cursor } = await this.caller.request('listFailures', { query });
       for (const group of groups) totals.add(group);
@@ -360,7 +367,7 @@ export class TaskCalls<Name extends string, Work extends AnyWork> {
 
     let prepared: TaskRequest;
     try {
-      prepared = replaceTemporal(withPayload(expandTask(task), this.#batcher.compression));
+      prepared = prepareTask(expandTask(task), this.compression);
     } catch (error) {
       settle(toRefusedResult(task.id, error));
       return;

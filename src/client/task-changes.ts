@@ -12,6 +12,7 @@ import { encodeValue } from '../shared/payload.ts';
 import { randomString } from '../shared/random.ts';
 import { isRejectedRepeat } from './caller.ts';
 import { checkOptions, requireFields, requireFilter, requireValues } from './check-options.ts';
+import { copyValue } from './copy-value.ts';
 import type { AnyWork, WithDates } from './handler-types.ts';
 import { TaskCalls } from './task-calls.ts';
 import { type BulkFilter, type BulkResult, changeAll } from './tasks/bulk.ts';
@@ -241,6 +242,7 @@ export class TaskChanges<Name extends string, Work extends AnyWork> extends Task
    * @throws QuorateError taskNotFound, taskNotPending, deadlineExceeded, stateFull.
    */
   async updateTask(id: string, update: WithDates<TaskUpdate>): Promise<TaskView> {
+    const wanted = copyValue(update);
     const result = await this.caller.execute('updateTask', {
       params: { id },
       body: update as TaskUpdate,
@@ -250,7 +252,7 @@ export class TaskChanges<Name extends string, Work extends AnyWork> extends Task
     if (isRejectedRepeat(result, 'taskNotPending')) {
       // The task may have started because of an earlier attempt of this call.
       const task = await this.getTask(id);
-      if (isUpdateApplied(task, update)) return task;
+      if (isUpdateApplied(task, wanted)) return task;
     }
     throw fromProblem(result.problem);
   }

@@ -3,6 +3,7 @@ import { QuorateError } from '../protocol/errors.ts';
 import type { Handlers, InputOf, NameOf, ResultOf } from '../protocol/handlers.ts';
 import type { TaskRequest, TaskView } from '../protocol/schemas/tasks.ts';
 import type { SubmittedWorkflow, WorkflowView } from '../protocol/schemas/workflows.ts';
+import { copyValue } from './copy-value.ts';
 import { TaskFailedError } from './errors.ts';
 import type { AnyWork, HandlerArgs, TaskOptions, WorkflowOf, WorkOf } from './handler-types.ts';
 import { expandTask } from './short-forms.ts';
@@ -109,7 +110,7 @@ export class Workflow<
   constructor(client: WorkflowClient, id: string, options: WorkflowOptions) {
     this.#client = client;
     this.#id = id;
-    this.#options = options;
+    this.#options = copyValue(options);
   }
 
   /**
@@ -153,7 +154,7 @@ export class Workflow<
     const task = expandTask(given);
     const kind = task.run?.type === 'handler' ? task.run.name.replaceAll(':', '-') : task.run?.type;
     const id = task.id ?? `${kind}-${this.#tasks.length + 1}`;
-    this.#tasks.push({ ...task, id, ...this.#toDependsOn(dependsOn) });
+    this.#tasks.push(copyValue({ ...task, id, ...this.#toDependsOn(dependsOn) }));
     return new TaskHandle(this.#client, this, id);
   }
 

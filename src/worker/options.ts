@@ -1,5 +1,6 @@
 import { isIP, isIPv6 } from 'node:net';
 import { checkOptions } from '../client/check-options.ts';
+import { copyValue } from '../client/copy-value.ts';
 import type { NodeUsage } from '../model/nodes/usage.ts';
 import type { Resources } from '../model/task.ts';
 import type { Duration } from '../model/text/durations.ts';
@@ -352,6 +353,21 @@ export function parseDurationOption(name: string, value: Duration): number {
   const ms = readDurationMs(value);
   if (ms >= 0) return ms;
   throw new RangeError(`${name}: ${explainDuration(value)}`);
+}
+
+/** A worker reads these options again whenever it registers, so the caller's objects will not do. */
+export function copyWorkerOptions<
+  Options extends Pick<WorkerOptions, 'labels' | 'capacity' | 'devices'>,
+>(options: Options): Options {
+  const { labels, capacity, devices } = options;
+  return {
+    ...options,
+    ...copyValue({
+      ...(labels && { labels }),
+      ...(capacity && { capacity }),
+      ...(devices && { devices }),
+    }),
+  };
 }
 
 /** The default `timeout` of `close`, also after a signal. */

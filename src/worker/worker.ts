@@ -10,7 +10,12 @@ import type { ExecUser } from './executors/exec/exec-user.ts';
 import type { Isolation } from './executors/exec/launcher.ts';
 import { getDefaultNodeId } from './identity.ts';
 import { WorkerLifecycle } from './lifecycle.ts';
-import { checkWorkerOptions, type WorkerCloseOptions, type WorkerOptions } from './options.ts';
+import {
+  checkWorkerOptions,
+  copyWorkerOptions,
+  type WorkerCloseOptions,
+  type WorkerOptions,
+} from './options.ts';
 import type { SessionStats } from './session.ts';
 import type { AttemptStats } from './tasks/attempt-counts.ts';
 import type { WorkerEvents, WorkerListener } from './tasks/events.ts';
@@ -49,8 +54,9 @@ export class Worker {
     const { nodeId = getDefaultNodeId() } = options;
     const managers = parseAddresses(options.managers, needsTls(options.token));
 
-    this.#lifecycle = new WorkerLifecycle({ ...options, nodeId, managers }, (closeOptions) =>
-      this.close(closeOptions),
+    this.#lifecycle = new WorkerLifecycle(
+      { ...copyWorkerOptions(options), nodeId, managers },
+      (closeOptions) => this.close(closeOptions),
     );
     this.#parts = this.#lifecycle.parts;
     this.failed = this.#lifecycle.failed;

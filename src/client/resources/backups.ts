@@ -6,6 +6,7 @@ import type {
   SetBackupStoreResult,
 } from '../../protocol/backups/store-schemas.ts';
 import type { Caller } from '../caller.ts';
+import { copyValue } from '../copy-value.ts';
 import { createList, type List } from '../list.ts';
 
 /**
@@ -64,7 +65,8 @@ export class BackupsApi {
    * @throws QuorateError recoveryKeyWrong if the key is missing or is not the cluster's key;
    * invalidRequest.
    */
-  async setStore({ recoveryKey, ...settings }: BackupStoreOptions): Promise<SetBackupStoreResult> {
+  async setStore(options: BackupStoreOptions): Promise<SetBackupStoreResult> {
+    const { recoveryKey, ...settings } = copyValue(options);
     // This throws for temporary credentials, which would expire while the cluster still needs them.
     if (settings.credentials != null) requirePermanent(settings.credentials);
     const { toPublicKey } = await import('../../backups/keys.ts');
@@ -109,8 +111,9 @@ export class BackupsApi {
    */
   list(query: { readonly id?: string } = {}): List<StoredBackup> {
     const limits = this.#caller.limitsFor(STORE_WAIT);
+    const input = { query: { ...query } };
     return createList(
-      () => this.#caller.pages('listBackups', { query }, limits),
+      () => this.#caller.pages('listBackups', input, limits),
       (page) => page.backups,
       {},
     );

@@ -44,11 +44,12 @@ export class NodesApi {
    */
   async drain(id: string, options: DrainOptions = {}): Promise<NodeView> {
     checkOptions('nodes.drain', options, { deadline: true, wait: 'boolean', onProgress: true });
+    const laterOptions = { ...options };
     const { deadline, wait } = options;
     const query = deadline === undefined ? {} : { deadline };
     const node = await this.#caller.request('drainNode', { params: { id }, query });
     return wait === true
-      ? waitUntilDrained(this.#source, this.#caller.context.clock, node, options)
+      ? waitUntilDrained(this.#source, this.#caller.context.clock, node, laterOptions)
       : node;
   }
 

@@ -1,23 +1,20 @@
 import { RUN_ID_LENGTH } from '../../model/schedule.ts';
 import type { ScheduleBody, ScheduleView } from '../../protocol/schemas/schedules.ts';
-import type { TaskRequest } from '../../protocol/schemas/tasks.ts';
 import { randomString, systemRandom } from '../../shared/random.ts';
 import type { Caller } from '../caller.ts';
 import { checkOptions } from '../check-options.ts';
 import type { AnyWork, ScheduleOf } from '../handler-types.ts';
 import type { List } from '../list.ts';
 import { expandDefinition } from '../short-forms.ts';
+import { type CheckTask, checkAndSend } from '../tasks/payloads.ts';
 import { unwrapSubmit } from '../tasks/refused-repeat.ts';
-
-/** Throws or rejects if a worker would reject the input of the task. */
-type CheckTask = (task: Pick<TaskRequest, 'run' | 'array'> | undefined) => unknown;
 
 /** `client.schedules`: tasks and workflows that are submitted at certain times. */
 export class SchedulesApi<Work extends AnyWork = AnyWork> {
   readonly #caller: Caller;
   readonly #checkTask: CheckTask;
 
-  constructor(caller: Caller, checkTask: CheckTask = () => {}) {
+  constructor(caller: Caller, checkTask: CheckTask = () => null) {
     this.#caller = caller;
     this.#checkTask = checkTask;
   }
@@ -48,10 +45,11 @@ export class SchedulesApi<Work extends AnyWork = AnyWork> {
    * InvalidInputError.
    */
   async upsert(id: string, definition: ScheduleOf<Work>): Promise<ScheduleView> {
-    const body = expandDefinition<ScheduleBody>({ ...definition, id });
-    await this.#checkTask(body.task);
-    for (const task of body.workflow?.tasks ?? []) await this.#checkTask(task);
-    return this.#caller.request('upsertSchedule', { body });
+    const schedule = expandDefinition<ScheduleBody>({ ...definition, id });
+    const tasks = [schedule.task, ...(schedule.workflow?.tasks ?? [])];
+    return checkAndSend(schedule, tasks, this.#checkTask, (body) =>
+      this.#caller.request('upsertSchedule', { body }),
+    );
   }
 
   /**

@@ -56,17 +56,18 @@ export class SecretsApi {
     options: { readonly to?: number | undefined } = {},
   ): Promise<SecretView> {
     checkOptions('secrets.revert', options, { to: true });
+    const { to } = options;
     const id = toSecretId(application, name);
     // Always send an explicit version. A retry of "the previous version" would undo the revert.
     const secret = (await this.list({ application })).find((stored) => stored.name === name);
-    if (options.to === undefined && secret?.previousVersion === null)
+    if (to === undefined && secret?.previousVersion === null)
       throw new QuorateError(
         'secretConflict',
         `secret ${id} has no previous value: set a new value instead`,
       );
 
     // If the secret does not exist, any version will do, and the manager responds `secretNotFound`.
-    const body = { version: options.to ?? secret?.previousVersion ?? 1 };
+    const body = { version: to ?? secret?.previousVersion ?? 1 };
     return this.#caller.request('revertSecret', { params: { id }, body });
   }
 

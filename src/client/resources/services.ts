@@ -126,6 +126,6 @@ export class ServicesApi {
    * @throws RolloutError rolloutFailed, rolloutIncomplete; the signal's reason.
    */
   waitFor(id: string, options: RolloutOptions = {}): Promise<ServiceView> {
-    return waitForRollout(() => this.get(id), this.#caller.context.clock, options);
+    return waitForRollout(() => this.get(id), this.#caller.context.clock, { ...options });
   }
 }

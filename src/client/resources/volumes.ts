@@ -6,6 +6,7 @@ import type { TaskView } from '../../protocol/schemas/tasks.ts';
 import type { SetAsideView, VolumeDeletion, VolumeView } from '../../protocol/schemas/volumes.ts';
 import { type Caller, isRejectedRepeat } from '../caller.ts';
 import { checkOptions } from '../check-options.ts';
+import { copyValue } from '../copy-value.ts';
 import { createList, type List } from '../list.ts';
 import type { OperationResult } from '../transport/retry.ts';
 
@@ -155,6 +156,7 @@ export class VolumesApi {
   ): Promise<NonNullable<VolumeBackupStatus['last']>> {
     checkOptions('volumes.backup', options, { onTask: true });
 
+    const { onTask } = options;
     const submit = () => this.#caller.request('backUpVolume', { params: { id: name } });
     let task = await submit();
     // A backup that is already running may lack what was written just before this call.
@@ -163,7 +165,7 @@ export class VolumesApi {
       task = await submit();
     }
 
-    await this.#waitForSuccess(task.taskId, options);
+    await this.#waitForSuccess(task.taskId, onTask);
     const last = (await this.get(name)).backup?.last;
     if (last == null)
       throw new QuorateError(
@@ -211,7 +213,7 @@ export class VolumesApi {
    * Each restored dump is checked before the switch, unless `skipCheck` has the full name of its
    * volume. `warnings` says what could not be checked. A plan for a test resolves if the test
    * passes. If the worker cannot hide a volume's old directory from the program that loads a dump,
-   * the restore fails unless `allowUnisolated` is true.
+   * or the network from the program that checks it, the restore fails unless `allowUnisolated` is true.
    *
    * @throws QuorateError recoveryKeyWrong; volumeConflict if the plan is outdated; volumeTaskFailed
    * if the task has failed or was cancelled. No data is deleted in any of these cases.
@@ -230,17 +232,17 @@ export class VolumesApi {
       allowUnisolated: true,
       onTask: true,
     });
-    const { recoveryKeys, skipCheck = [], allowUnisolated } = options;
-    const { params, body } = await toRestoreRequest(plan, recoveryKeys, skipCheck);
+    const { recoveryKeys, skipCheck = [], allowUnisolated, onTask } = copyValue(options);
+    const { params, body } = await toRestoreRequest(copyValue(plan), recoveryKeys, skipCheck);
     const { taskId } = await this.#caller.request(
       'restoreVolume',
       { params, body: { ...body, ...(allowUnisolated && { allowUnisolated }) } },
       this.#caller.limitsFor(STORE_WAIT),
     );
-    return { warnings: listRestoreWarnings(await this.#waitForSuccess(taskId, options)) };
+    return { warnings: listRestoreWarnings(await this.#waitForSuccess(taskId, onTask)) };
   }
 
-  async #waitForSuccess(taskId: string, { onTask }: VolumeTaskOptions): Promise<TaskView> {
+  async #waitForSuccess(taskId: string, onTask: VolumeTaskOptions['onTask']): Promise<TaskView> {
     onTask?.(taskId);
     const task = await this.#waitFor(taskId);
     if (task.state === 'succeeded') return task;

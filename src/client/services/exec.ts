@@ -11,6 +11,7 @@ import type { ExecProgress, ExecStep, TerminalSize } from '../../protocol/schema
 import { pause } from '../../shared/clock.ts';
 import type { Caller } from '../caller.ts';
 import { checkOptions } from '../check-options.ts';
+import { copyValue } from '../copy-value.ts';
 import { isRequestAtFault } from '../transport/response.ts';
 
 /**
@@ -76,9 +77,9 @@ export async function runCommand(
   caller: Caller,
   service: string,
   command: readonly string[],
-  options: ExecOptions,
+  given: ExecOptions,
 ): Promise<ExecResult> {
-  checkOptions('exec', options, {
+  checkOptions('exec', given, {
     instanceId: true,
     stdin: true,
     stdout: true,
@@ -88,7 +89,10 @@ export async function runCommand(
     signal: true,
   });
 
-  const { stdin = '', terminal, instanceId: wanted } = options;
+  // Streams and writers are not copied.
+  const options = { ...given };
+  const { stdin: source = '', terminal, instanceId: wanted } = options;
+  const stdin = ArrayBuffer.isView(source) ? copyValue(source) : source;
   const stop = new AbortController();
   const signal = options.signal ? AbortSignal.any([stop.signal, options.signal]) : stop.signal;
   const fail = (error: unknown): void => stop.abort(error);

@@ -2,6 +2,7 @@ import { fromProblem, type QuorateError } from '../../protocol/errors.ts';
 import type { BodyOf } from '../../protocol/http.ts';
 import type { BulkRoute } from '../../protocol/routes/tasks.ts';
 import type { Caller } from '../caller.ts';
+import { copyRequest } from '../copy-request.ts';
 import { toErrorCode } from '../errors.ts';
 import type { ByHandler } from '../handler-types.ts';
 
@@ -32,9 +33,10 @@ export interface BulkResult {
 export async function changeAll(
   caller: Caller,
   route: BulkRoute,
-  request: BodyOf<BulkRoute>,
+  given: BodyOf<BulkRoute>,
   onProgress?: (progress: BulkResult) => void,
 ): Promise<BulkResult> {
+  const request = copyRequest(given);
   // The first call is a dry run that only selects the tasks. If it changed them and its response
   // was lost, the repeated call would select a different set of tasks.
   let body: typeof request = { ...request, dryRun: true };

@@ -3,6 +3,45 @@
 import { type Compression, hasEncoding, type SerializedValue } from '../../model/tasks/payload.ts';
 import type { TaskRequest } from '../../protocol/schemas/tasks.ts';
 import { encodeValue, toBrotli } from '../../shared/payload.ts';
+import { copyOptions, copyRequest } from '../copy-request.ts';
+import { mapTasks } from '../short-forms.ts';
+
+/** Returns the task as it is sent, which no later change of the caller's objects can reach. */
+export function prepareTask<Task extends object>(task: Task, compression: Compression): Task {
+  const given = task as TaskRequest;
+  const serialized = withPayload(given, compression);
+  // PERF: serializing an input has copied the task and its `run` already.
+  return (
+    serialized?.run === given?.run ? copyRequest(serialized) : copyOptions(serialized)
+  ) as Task;
+}
+
+/** Throws or rejects if a worker would reject the input of the task. */
+export type CheckTask = (
+  task: Pick<TaskRequest, 'run' | 'array'> | undefined,
+) => Promise<unknown> | null;
+
+/** Sends a schedule or workflow as it is now, when its `tasks` have passed `check`. */
+export async function checkAndSend<Body, Result>(
+  body: Body,
+  tasks: readonly Parameters<CheckTask>[0][],
+  check: CheckTask,
+  send: (body: Body) => Promise<Result>,
+): Promise<Result> {
+  const checks: Promise<unknown>[] = [];
+  for (const task of tasks) {
+    const checking = check(task);
+    if (checking === null) continue;
+    // If a later task throws, nobody will await this check.
+    checking.catch(() => {});
+    checks.push(checking);
+  }
+  if (checks.length === 0) return send(body);
+
+  const prepared = copyRequest(mapTasks(body, (task) => withPayload(task))) as Body;
+  await Promise.all(checks);
+  return send(prepared);
+}
 
 /**
  * Serializes the inputs of a handler. PERF: doing this early lets the garbage collector free the

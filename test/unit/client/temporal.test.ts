@@ -1,6 +1,6 @@
 /** Values of Temporal as options, on a test cluster. */
 import { Temporal as Polyfill } from 'temporal-polyfill';
-import { replaceTemporal } from '../../../src/client/temporal.ts';
+import { copyRequest } from '../../../src/client/copy-request.ts';
 import {
   batched,
   type HandlerContext,
@@ -28,16 +28,13 @@ async function start(t: Test, handlers: Handlers = {}): Promise<TestCluster> {
 
 t.test('each unit counts, a day has 24 hours, and a fraction is rounded up', async (t) => {
   const texts = ['P1W1D', 'PT1H1M1.001S', 'PT0.000000001S', 'PT0.0015S', 'PT0S', '-PT1S'];
-  t.same(replaceTemporal(texts.map(duration)), ['8d', '3661001ms', '1ms', '2ms', '0', -1000]);
+  t.same(copyRequest(texts.map(duration)), ['8d', '3661001ms', '1ms', '2ms', '0', -1000]);
 });
 
-t.test("a request is copied only where it changes, and the caller's stays as it is", async (t) => {
-  const request = { labels: { a: 'b' }, backoff: { delay: duration('PT1S') }, bytes: Buffer.of(1) };
-  const replaced = replaceTemporal(request);
+t.test("the caller's request stays as it is", async (t) => {
+  const request = { labels: { a: 'b' }, backoff: { delay: duration('PT1S') } };
 
-  t.same(replaced.backoff, { delay: '1s' });
-  t.equal(replaced.labels, request.labels);
-  t.equal(replaced.bytes, request.bytes);
+  t.same(copyRequest(request), { labels: { a: 'b' }, backoff: { delay: '1s' } });
   t.ok(request.backoff.delay instanceof Temporal.Duration);
 });
 

@@ -3,10 +3,10 @@
 import { createHash } from 'node:crypto';
 import { types } from 'node:util';
 import { checkName as checkKnownName } from '../../../../client/check-options.ts';
+import { copyRequest } from '../../../../client/copy-request.ts';
 import { parseDelayOption } from '../../../../client/duration.ts';
 import { isFields } from '../../../../client/short-forms.ts';
 import { checkJsonInput, explainNonJson } from '../../../../client/tasks/check-input.ts';
-import { replaceTemporal } from '../../../../client/temporal.ts';
 import { REQUEST_ROWS } from '../../../../model/options/task.ts';
 import { MAX_CHILDREN, MAX_WAIT_MS } from '../../../../model/steps/history.ts';
 import {
@@ -134,7 +134,7 @@ export function encodeChildren(
     checkJsonInput(handler, input, { isLoose: !hasExactValues(assignment) });
     const payload = encodeJson(name, input, mask);
     const run = { type: 'handler', name: handler, payload } as const;
-    return { ...replaceTemporal(options), run };
+    return { ...copyRequest(options), run };
   });
 
   const text = JSON.stringify(children);

@@ -1,0 +1,105 @@
+/*
+ * Copies an argument that the user's own code will see again, as middleware sees a task. Unlike
+ * structuredClone, the copy keeps its classes, so that middleware can still convert an instance, and
+ * the check of inputs can still refuse it. What is only sent needs copy-request.ts instead.
+ */
+import { EventEmitter } from 'node:events';
+import { types } from 'node:util';
+import { MAX_JSON_DEPTH } from '../model/task.ts';
+import { getTag, isInstance } from '../model/util/class-members.ts';
+import { findLostPrivateField } from './tasks/check-input.ts';
+
+/** A deeper value will be refused, and copying all of it could overflow the stack. */
+const MAX_DEPTH = 2 * MAX_JSON_DEPTH;
+/** Ends a quick copy that has gone too deep, probably because of a cycle. */
+const TOO_DEEP = Symbol('too deep');
+
+type Fields = Record<PropertyKey, unknown>;
+
+/** Functions, signals, streams and instances with private state are shared instead of copied. */
+export function copyValue<Value>(value: Value): Value {
+  try {
+    return copyQuickly(value, new Map(), MAX_JSON_DEPTH) as Value;
+  } catch (error) {
+    if (error !== TOO_DEEP) throw error;
+    return copyPart(value, new Map(), 0) as Value;
+  }
+}
+
+/** PERF: an input of 128 KiB has thousands of literals and arrays, so this does not track those. */
+function copyQuickly(value: unknown, copies: Map<object, object>, levels: number): unknown {
+  if (typeof value !== 'object' || value === null) return value;
+  if (levels === 0) throw TOO_DEEP;
+
+  const prototype = Object.getPrototypeOf(value);
+  if (prototype === Array.prototype) {
+    const items = (value as unknown[]).slice();
+    for (let index = 0; index < items.length; index++)
+      if (typeof items[index] === 'object')
+        items[index] = copyQuickly(items[index], copies, levels - 1);
+    return items;
+  }
+  if (prototype !== Object.prototype) return copyPart(value, copies, 0);
+
+  const fields: Fields = { ...value };
+  for (const key in fields) {
+    const field = fields[key];
+    if (typeof field === 'object') fields[key] = copyQuickly(field, copies, levels - 1);
+  }
+  return fields;
+}
+
+function copyPart(part: unknown, copies: Map<object, object>, depth: number): unknown {
+  if (typeof part !== 'object' || part === null || depth > MAX_DEPTH) return part;
+  const known = copies.get(part);
+  if (known !== undefined) return known;
+
+  const copy = createShell(part);
+  if (copy === null) return part;
+  copies.set(part, copy);
+  const prototype = Object.getPrototypeOf(part);
+  if (Object.getPrototypeOf(copy) !== prototype) Object.setPrototypeOf(copy, prototype);
+
+  const copyChild = (child: unknown): unknown => copyPart(child, copies, depth + 1);
+  if (types.isMap(part))
+    for (const [key, item] of part) Map.prototype.set.call(copy, key, copyChild(item));
+  else if (types.isSet(part))
+    for (const item of part) Set.prototype.add.call(copy, copyChild(item));
+  else if (Array.isArray(part))
+    part.forEach((item, index) => Reflect.set(copy, index, copyChild(item)));
+  else if (getTag(part) === 'Object') copyFields(part as Fields, copy as Fields, copyChild);
+  return copy;
+}
+
+/** Returns an object of the same built-in kind, without children, or null if it cannot be copied. */
+function createShell(part: object): object | null {
+  if (Array.isArray(part)) return new Array(part.length);
+  if (!isInstance(part)) return getTag(part) === 'Object' ? {} : null;
+  if (findLostPrivateField(part) !== undefined && !isUrl(part)) return null;
+
+  // Buffer's own `slice` would share the memory.
+  if (types.isTypedArray(part)) return Uint8Array.prototype.slice.call(part);
+  if (types.isDate(part) || types.isArrayBuffer(part)) return structuredClone(part);
+  if (types.isMap(part)) return new Map();
+  if (types.isSet(part)) return new Set();
+  if (part instanceof URL) return new URL(part);
+  if (part instanceof URLSearchParams) return new URLSearchParams(part);
+
+  // An instance without any field keeps its state elsewhere, such as in a WeakMap.
+  const isData = getTag(part) === 'Object' && Reflect.ownKeys(part).length > 0;
+  return isData && !(part instanceof EventEmitter) ? {} : null;
+}
+
+const isUrl = (part: object): boolean =>
+  part.constructor === URL || part.constructor === URLSearchParams;
+
+/** A getter that JSON would read is read now. Other properties keep their kind. */
+function copyFields(source: Fields, copy: Fields, copyChild: (child: unknown) => unknown): void {
+  for (const key of Reflect.ownKeys(source)) {
+    const property = Object.getOwnPropertyDescriptor(source, key) ?? {};
+    const { enumerable = false } = property;
+    const value = enumerable ? copyChild(source[key]) : undefined;
+    const field = { value, enumerable, writable: true, configurable: true };
+    Object.defineProperty(copy, key, enumerable ? field : property);
+  }
+}

@@ -155,7 +155,6 @@ export class Caller {
   async remove(
     route:
       | 'deleteBackup'
-      | 'deleteTask'
       | 'removeChannel'
       | 'removeNode'
       | 'removeSchedule'

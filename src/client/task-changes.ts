@@ -280,13 +280,24 @@ export class TaskChanges<Name extends string, Work extends AnyWork> extends Task
 
   /**
    * Deletes a finished task with its input and result, and all its members, children and further
-   * descendants. A child whose undoing is outstanding stays. After an error, repeat the call.
+   * descendants. A child whose undoing is outstanding stays. After an error, repeat the call:
+   * once a delete has begun, the task cannot be retried any more.
    *
+   * `descendants` counts the other tasks that were deleted, without workflows. It is null if the
+   * number is unknown, as after a lost response. To count them beforehand, call
+   * `deleteTasks({ ids: [id] }, { dryRun: true })`.
    * @throws QuorateError taskNotFound; taskNotFinished, also for a descendant; permissionDenied if
-   * the token may not delete every descendant.
+   * the token may not delete every descendant; descendantsUnknown, after the delete, if retention has
+   * removed the links to a child that may belong to the task.
    */
-  deleteTask(id: string): Promise<void> {
-    return this.caller.remove('deleteTask', id, 'taskNotFound');
+  async deleteTask(id: string): Promise<{ readonly descendants: number | null }> {
+    const result = await this.caller.execute('deleteTask', { params: { id } });
+    if (result.kind === 'rejected' && !isRejectedRepeat(result, 'taskNotFound'))
+      throw fromProblem(result.problem);
+
+    // A try without a response may have deleted some of the descendants, or all.
+    const isCounted = result.kind === 'ok' && !result.ambiguous;
+    return { descendants: isCounted ? (result.response.descendants ?? null) : null };
   }
 
   /**
@@ -296,7 +307,8 @@ export class TaskChanges<Name extends string, Work extends AnyWork> extends Task
    *
    * A task whose undoing is outstanding is left out, and counts as rejected, unless the filter has
    * `ids` or `undo: 'outstanding'`. With `dryRun`, the call changes nothing, and reports how many
-   * tasks match and which of them would be left out. A dry run does not predict other refusals.
+   * tasks match, how many `descendants` would go with them, and which tasks would be left out. A dry
+   * run does not predict other refusals.
    * @throws QuorateError invalidRequest if the filter is empty, has an undefined field, or matches
    * more than 500,000 tasks. After any other error, repeat the call to delete the remaining tasks.
    */

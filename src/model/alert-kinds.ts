@@ -63,6 +63,7 @@ export const ALERT_KINDS = {
   stateNearlyFull: { level: 'warn', subject: null, isSent: true, next: 'settings' },
   heapTooSmall: { level: 'warn', subject: 'manager', isSent: true, next: 'settings' },
   payloadStorageNearlyFull: { level: 'warn', subject: null, isSent: true, next: 'settings' },
+  manyResultsKept: { level: 'warn', subject: null, isSent: true, next: 'failures' },
   nodesSilent: { level: 'warn', subject: null, isSent: true, next: 'nodes' },
   nodeLost: { level: 'bad', subject: 'node', isSent: true, next: 'nodes SUBJECT' },
   nodeCrashLooping: { level: 'bad', subject: 'node', isSent: true, next: 'nodes SUBJECT' },

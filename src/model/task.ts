@@ -600,6 +600,8 @@ export const NEW_STATUS = {
   generation: 0,
   /** A user has deleted the task, and what other tasks still need must be erased later. */
   isErased: false,
+  /** A delete has begun to remove the task's descendants (commands/tasks/delete-mark.ts). */
+  isBeingDeleted: false,
   /** Set when an attempt suspends the task, and cleared when the next attempt is assigned. */
   suspension: null as Suspension | null,
   /**

@@ -158,6 +158,14 @@ export const RULES = {
   separateRollbacks: 12,
   /** A rollout makes no guess that a new instance needs no worker (awaited-workers.ts). */
   alwaysAwaitedWorkers: 12,
+  /** The first command of a delete sets `isBeingDeleted`, which forbids every retry in the family. */
+  deleteMarks: 12,
+  /** What remains of a task that a user has deleted has only the classes and codes of its errors. */
+  erasedErrors: 12,
+  /** A tombstone that other tasks need is held `UNTIL_RELEASED`, and keeps its queue and kind. */
+  keptUntilReleased: 12,
+  /** The work that a batch does by itself is also limited by the size of the tasks that it changes. */
+  boundedTaskBytes: 12,
 } as const satisfies Record<string, number>;
 
 export type Rule = keyof typeof RULES;

@@ -53,6 +53,7 @@ export const API_ERRORS = {
   taskConflict: { status: 409, title: 'The task id is taken by a different task' },
   taskFinished: { status: 409, title: 'The task is already finished' },
   taskNotFinished: { status: 409, title: 'The task is not finished' },
+  descendantsUnknown: { status: 409, title: 'The task is deleted, but descendants may be left' },
   taskNotPending: { status: 409, title: 'The task is not pending' },
   notSleeping: { status: 409, title: 'The task is not in that sleep' },
   uniqueConflict: { status: 409, title: 'Another task has the unique key' },

@@ -284,7 +284,7 @@ const ROWS = {
     response: Type.Object({ results: Type.Array(tasks.NamedRetrySchema) }),
   },
   updateTask: { body: tasks.TaskUpdateSchema, response: tasks.TaskViewSchema },
-  deleteTask: { response: RevisionSchema },
+  deleteTask: { response: tasks.DeletedTaskSchema },
   getLog: { query: logs.LogQuerySchema, response: logs.LogPageSchema },
   getStream: {
     query: Query({

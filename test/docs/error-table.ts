@@ -141,6 +141,11 @@ export const ERRORS: Record<CliCode, Entry> = {
     'You tried to delete a task that has not finished or a workflow whose member owes an undo, or to retry a task that is still being cancelled',
     'Wait until the task has finished. To delete an unfinished task, cancel it first',
   ],
+  descendantsUnknown: [
+    'api',
+    'The task was deleted, but retention had removed the links to a very old or very deep child, which may belong to that task',
+    'Look at the child that the message names, and delete it if it belongs to the task',
+  ],
   notSleeping: [
     'api',
     'The task has not begun the sleep with this name yet, or that sleep has already ended',

@@ -26,6 +26,8 @@ class BulkResult:
     """How many tasks could not be changed."""
     rejected: dict[str, QuorateError]
     """The errors of the first 100 of those tasks, by id."""
+    descendants: int = 0
+    """How many further members and children a delete removes with the selected tasks, also in a dry run."""
 
 
 def change_all(
@@ -43,7 +45,8 @@ def change_all(
         progress = managers.call(route, body={**request, "cursor": progress["cursor"]})
 
     rejected = {each["id"]: QuorateError(each["detail"], code=each["code"]) for each in progress["rejected"]}
-    return BulkResult(progress["total"], progress["changed"], progress["rejectedCount"], rejected)
+    descendants = progress.get("descendants", 0)
+    return BulkResult(progress["total"], progress["changed"], progress["rejectedCount"], rejected, descendants)
 
 
 def _convert_filter(filter: TaskFilter) -> dict[str, Any]:

@@ -40,7 +40,7 @@ export function formatStatus(
       ['cluster', best.clusterName ? `${best.clusterName} (${best.clusterId})` : best.clusterId],
       ['leader', leader],
       tolerance !== undefined && ['quorum', formatFailureTolerance(tolerance)],
-      ['tasks', formatCounts(TASK_STATES, best.tasks)],
+      ['tasks', formatCounts(TASK_STATES, best.tasks) + formatKept(best.tasks.kept)],
       ['nodes', formatCounts(['ready', 'draining', 'lost'], best.nodes)],
       best.backupStore != null && ['backup', formatLastBackup(best.backupStore)],
       ['version', formatReleases(best, statuses)],
@@ -98,6 +98,9 @@ function formatReleases({ version }: ClusterView, statuses: readonly ManagerStat
     ? version
     : [...releases].map(([release, names]) => `${release} (${names.join(', ')})`).join(', ');
 }
+
+const formatKept = (kept = 0): string =>
+  kept === 0 ? '' : `, ${formatCount(kept)} kept for failures and dependents`;
 
 const formatCounts = <State extends string>(
   states: readonly State[],

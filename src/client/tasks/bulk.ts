@@ -18,6 +18,11 @@ export interface BulkResult {
   readonly total: number;
   /** How many were cancelled, retried, updated or deleted. A cancelled task may still be stopping. */
   readonly changed: number;
+  /**
+   * Only for `deleteTasks`, also in a dry run: how many members, children and further descendants go
+   * with the selected tasks. Workflows, and tasks that are selected themselves, are not counted.
+   */
+  readonly descendants?: number;
   /** How many could not be changed, such as those of a full queue. */
   readonly rejectedCount: number;
   /** The first 100 of the tasks that could not be changed, with their errors. */
@@ -42,12 +47,13 @@ export async function changeAll(
   let body: typeof request = { ...request, dryRun: true };
   for (;;) {
     const response = await caller.request(route, { body });
-    const { total, changed, rejectedCount, cursor, isSearching, leftOut } = response;
+    const { total, changed, descendants, rejectedCount, cursor, isSearching, leftOut } = response;
     const rejected = response.rejected.map(({ id, ...problem }) => ({
       id,
       error: fromProblem({ ...problem, code: toErrorCode(problem) }),
     }));
-    const result = { total, changed, rejectedCount, rejected };
+    const counts = { total, changed, ...(descendants !== undefined && { descendants }) };
+    const result = { ...counts, rejectedCount, rejected };
     onProgress?.(result);
 
     if (request.dryRun && !isSearching) return { ...result, ...(leftOut && { leftOut }) };

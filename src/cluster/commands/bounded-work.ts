@@ -1,3 +1,4 @@
+import { hasRule } from '../../model/versions.ts';
 import type { ApplyContext } from '../state/state.ts';
 import { PackBudget } from '../state/tasks/pack-budget.ts';
 
@@ -14,10 +15,13 @@ export function doBoundedWork(
   step: (unitsLeft: number) => number,
 ): void {
   if (!isDue()) return;
+  const { state } = context;
 
   // A PackBudget limits how many records (packs) of tasks the steps may touch. The steps charge it
   // through the context.
-  const budget = new PackBudget(context.state.tasks);
+  const budget = new PackBudget(state.tasks, {
+    countsLargeTasks: hasRule(state, 'boundedTaskBytes'),
+  });
   context.packBudget = budget;
   let unitsLeft = maxUnits;
   while (unitsLeft > 0 && !budget.isSpent && isDue()) unitsLeft -= step(unitsLeft);

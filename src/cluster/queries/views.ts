@@ -102,6 +102,7 @@ const {
   history: _history,
   generation: _generation,
   isErased: _isErased,
+  isBeingDeleted: _isBeingDeleted,
   suspension: _suspension,
   preemption: _preemption,
   prefetch: _prefetch,

@@ -402,3 +402,7 @@ export function nodeBytes({
     valueBytes([labels, capabilities?.handlers, devices, secrets, metrics])
   );
 }
+
+/** Roughly what it costs to read or write a task's record. Unlike `taskBytes`, this has the output. */
+export const weighRecord = (task: Task): number =>
+  taskBytes(task) + (task.status.result?.output.length ?? 0);

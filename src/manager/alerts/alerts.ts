@@ -10,7 +10,11 @@ import type { QueueSummary } from '../../protocol/schemas/overview.ts';
 import { summarizeQueues } from '../summaries/queues.ts';
 import { getServiceStatus } from '../summaries/services.ts';
 import { computeBackupAlerts, computeSecretAlerts, computeStoreAlerts } from './backups.ts';
-import { computeManagerDiskAlerts, computeStateLimitAlerts } from './capacity.ts';
+import {
+  computeKeptAlerts,
+  computeManagerDiskAlerts,
+  computeStateLimitAlerts,
+} from './capacity.ts';
 import { computeChannelAlerts } from './channels.ts';
 import {
   computeClockAlerts,
@@ -153,6 +157,7 @@ function computeOperatorAlerts(sources: AlertSources, maxNamed?: number): Alert[
     ...computeClockAlerts(leadership),
     ...computeNodeDiskAlerts(leadership, maxNamed),
     ...computeStateLimitAlerts(leadership),
+    ...computeKeptAlerts(leadership),
     ...computeBackupAlerts(sources),
     ...computeStoreAlerts(sources),
     ...computeSecretAlerts(sources),

@@ -2,6 +2,7 @@
  * The alerts about managers that run out of disk space or memory. The levels of a disk are, from
  * best to worst: ample, low, short, out and full.
  */
+import { countKept } from '../../cluster/queries/tasks/retention.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import {
   getNodeLimit,
@@ -12,8 +13,10 @@ import {
 } from '../../cluster/state/usage.ts';
 import { type Alert, type AlertCode, createAlert } from '../../model/alert.ts';
 import { getStateLimit } from '../../model/settings.ts';
+import { KEPT_ALERT_SHARE, MAX_KEPT_SHARE } from '../leadership/controllers/kept-tasks.ts';
 import type { Leadership } from '../leadership/leadership.ts';
 import type { ManagerEntry } from '../membership/address-book.ts';
+import { getLargest } from '../shared/cluster-flags.ts';
 import { type DiskSpace, getDiskLevel, isAtLeast } from '../shared/disk-space.ts';
 import { formatHeapWarning, formatMiB } from '../shared/heap-capacity.ts';
 
@@ -75,6 +78,19 @@ export function computeStateLimitAlerts({ host }: Leadership): Alert[] {
   const ofNodes = ofState.length === 0 ? computeRegistryAlerts(state) : [];
 
   return [...ofState, ...ofHeaps, ...ofPayloads, ...ofNodes];
+}
+
+/** Warns before the results that failures keep cost the oldest of those failures. */
+export function computeKeptAlerts({ host }: Leadership): Alert[] {
+  const kept = countKept(host.state);
+  const limit = Math.max(
+    host.config.limits.maxFinishedTasks,
+    getLargest(host.flags(), 'maxFinishedTasks'),
+  );
+  if (kept <= KEPT_ALERT_SHARE * limit) return [];
+
+  const text = `The results of ${kept.toLocaleString('en')} removed tasks are kept for failed workflows, parents and dependents, and --max-finished-tasks is ${limit.toLocaleString('en')}. Above ${100 * MAX_KEPT_SHARE}% of that limit, the oldest of those failures will be removed. Retry or delete them, or raise the limit.`;
+  return [createAlert('manyResultsKept', null, text, 'workflows?state=failed')];
 }
 
 function computeRegistryAlerts(state: ClusterState): Alert[] {

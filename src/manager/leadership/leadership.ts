@@ -64,6 +64,7 @@ import { PauseActors } from './queues/pause-actors.ts';
 import { listStoredBlockingQueues, StallWatch } from './queues/stall-watch.ts';
 import type { HandoffCache } from './state-for-next-leader.ts';
 import { BulkChanges } from './tasks/bulk-changes.ts';
+import { Expiring } from './tasks/expiring.ts';
 import { TaskUsages } from './tasks/usage.ts';
 import { WaitSets } from './tasks/wait-sets.ts';
 
@@ -108,6 +109,8 @@ const CONTROLLERS: Record<ControllerName, (leadership: Leadership) => Controller
   placement: ({ placement }) => placement,
 };
 
+const CHILD_INDEX_MS = 300_000;
+
 const toWatchSource = (host: LeadershipHost, term: Term): WatchSource => ({
   term,
   lookup: host.lookup,
@@ -138,6 +141,8 @@ export class Leadership implements ControllerContext {
   readonly handoffCache: HandoffCache;
   /** The cancels and retries by filter that are in progress. */
   readonly bulkChanges = new BulkChanges();
+  /** What deletes have found out about the finished children (api/handlers/tasks/child-index.ts). */
+  readonly childIndex = new Expiring<object>(CHILD_INDEX_MS);
   /** The tasks for which clients are waiting. */
   readonly waitSets = new WaitSets();
   /** The nodes whose worker is blocked by a handler. */
@@ -355,6 +360,7 @@ export class Leadership implements ControllerContext {
   tick(nowMs: MonotonicTime): void {
     this.watches.tick(nowMs);
     this.bulkChanges.evict(nowMs);
+    this.childIndex.evict(nowMs);
     this.waitSets.evict(nowMs);
     this.#runner.tick(nowMs);
   }

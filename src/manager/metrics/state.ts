@@ -7,9 +7,11 @@ import { findSlowedNodes } from '../../cluster/queries/nodes/failing-nodes.ts';
 import { longestWaitSinceMs } from '../../cluster/state/queues/start-order.ts';
 import { getNodeLimit, payloadStorageBytes, stateBytes } from '../../cluster/state/usage.ts';
 import type { MetricsPage } from '../../metrics/page.ts';
+import { EVERYTHING } from '../../model/access/scope.ts';
 import { getStateLimit } from '../../model/settings.ts';
 import { isStoppedOnPurpose } from '../membership/scrape-targets.ts';
 import type { Replica } from '../replica/replica.ts';
+import { countTasks } from '../summaries/queues.ts';
 import { lacksState, toSamples } from './samples.ts';
 
 /** Adds the totals of tasks, which every manager reads from its own copy of the state. */
@@ -19,9 +21,7 @@ export function addTaskTotals({ gauge }: MetricsPage, replica: Replica): void {
     'Jobs by state; finished tasks count for as long as they are kept',
     ['state'],
     () =>
-      lacksState(replica)
-        ? []
-        : toSamples('state', replica.state.counts as unknown as { [state: string]: number }),
+      lacksState(replica) ? [] : toSamples('state', { ...countTasks(replica.state, EVERYTHING) }),
   );
   gauge(
     'tasks_longest_wait_seconds',

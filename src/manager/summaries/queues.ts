@@ -157,7 +157,13 @@ function describeOnFollower(replica: Replica, name: string): QueueView {
 /**
  * How many tasks are in each state, in the queues of `scope`, or in all queues if it is undefined.
  */
-export function countTasks({ counts, queues, finished }: ClusterState, scope: Scope): TaskCounts {
+export function countTasks(state: ClusterState, scope: Scope): TaskCounts & { kept?: number } {
+  let kept = 0;
+  for (const [queue, count] of state.finished.kept) if (inScope(scope, queue)) kept += count;
+  return { ...countByState(state, scope), ...(kept > 0 && { kept }) };
+}
+
+function countByState({ counts, queues, finished }: ClusterState, scope: Scope): TaskCounts {
   if (scope === EVERYTHING) return { ...counts };
   const sum = { pending: 0, assigned: 0, running: 0, succeeded: 0, failed: 0, cancelled: 0 };
   const add = (queue: string, part: Partial<TaskCounts>): void => {

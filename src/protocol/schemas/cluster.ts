@@ -104,6 +104,12 @@ export const ClusterViewSchema = Type.Object({
     succeeded: Type.Integer(),
     failed: Type.Integer(),
     cancelled: Type.Integer(),
+    kept: Type.Optional(
+      Type.Integer({
+        description:
+          'Removed tasks whose results are kept, because a failed workflow or parent can be retried, or because another task waits for them. They count towards `--max-finished-tasks`. Missing if there are none',
+      }),
+    ),
   }),
   nodes: Type.Object({ ready: Type.Integer(), draining: Type.Integer(), lost: Type.Integer() }),
   paused: PausesSchema,

@@ -575,6 +575,12 @@ export const BulkProgressSchema = Type.Object({
   changed: Type.Integer({
     description: 'How many tasks have been changed in all calls so far',
   }),
+  descendants: Type.Optional(
+    Type.Integer({
+      description:
+        'Only in a delete, once the search has ended: how many members, children and further descendants go with the selected tasks. Workflows, and tasks that are selected themselves, are not counted',
+    }),
+  ),
   rejectedCount: Type.Integer(),
   rejected: Type.Array(TaskRejectionSchema, {
     description: 'The first 100 tasks that could not be changed',
@@ -594,6 +600,16 @@ export const BulkProgressSchema = Type.Object({
 });
 /** How far a change by filter has come. */
 export type BulkProgress = Static<typeof BulkProgressSchema>;
+
+export const DeletedTaskSchema = Type.Object({
+  revision: Type.Integer(),
+  descendants: Type.Optional(
+    Type.Integer({
+      description:
+        'How many members, children and further descendants this request has deleted, without workflows. To count them beforehand, send the id to `POST /v1/tasks/delete` with `dryRun`',
+    }),
+  ),
+});
 
 export const NamedRetrySchema = Type.Union([
   Type.Object({ state: TaskStateSchema, dependents: Type.Array(Type.String()) }),

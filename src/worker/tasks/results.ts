@@ -1,10 +1,12 @@
 import type { HistoryPage } from '../../model/steps/history.ts';
+import { QuorateError } from '../../protocol/errors.ts';
 import type { Assignment } from '../../protocol/schemas/workers.ts';
 import type { ResultsPage } from '../../protocol/schemas/workflows.ts';
 import { callLeader, type LeaderAccess } from '../connection/call-leader.ts';
+import { codedError } from '../executors/errors.ts';
 
-/** Fetches a page of the results of an attempt's dependencies or children. */
-export function fetchResults(
+/** Fetches a page of the results of dependencies or children. A deleted child is `resultPurged`. */
+export async function fetchResults(
   source: LeaderAccess,
   { taskId, epoch }: Assignment,
   cursor: string | null,
@@ -17,7 +19,12 @@ export function fetchResults(
     ...children,
     ...(cursor === null ? null : { cursor }),
   };
-  return callLeader(source, 'listResults', { query, body: null }, signal);
+  try {
+    return await callLeader(source, 'listResults', { query, body: null }, signal);
+  } catch (error) {
+    const isChildGone = error instanceof QuorateError && error.code === 'dependencyNotFound';
+    throw isChildGone ? codedError('resultPurged', error.message) : error;
+  }
 }
 
 export function fetchHistory(

@@ -11,7 +11,12 @@ import { nodeId, taskId } from '../../../src/model/ids.ts';
 import { must } from '../../../src/model/util/invariant.ts';
 import type { Rule } from '../../../src/model/versions.ts';
 import { item, submit } from '../../support/cluster/replicas.ts';
-import { after, RetryStory, withContents } from '../../support/cluster/retry-story.ts';
+import {
+  after,
+  RetryStory,
+  startChildren,
+  withContents,
+} from '../../support/cluster/retry-story.ts';
 import {
   A,
   add,
@@ -259,6 +264,37 @@ export const RULE_STORIES: Partial<Record<Rule, Record<string, () => unknown>>> 
     deleted() {
       const cluster = new RetryStory().start('a', { unique: { key: 'k', onConflict: 'coalesce' } });
       cluster.end('a', 'succeeded').accepts(add(job('b', {}, 'a')), deleteTask('a'));
+    },
+  },
+
+  deleteMarks: {
+    interrupted() {
+      const cluster = new RetryStory().accepts(add(array('a', 2)));
+      cluster.drain('a:1');
+      cluster.accepts({ type: 'purge', upTo: 1, rootId: A }).apply(retry('a'));
+    },
+  },
+
+  erasedErrors: {
+    child() {
+      const cluster = new RetryStory().start('a');
+      cluster.append('a', startChildren('a', 'w', job(':0'), job(':1')));
+      cluster.run('w:0').end('w:0', 'failed').accepts(deleteTask('w:0')).drain();
+    },
+  },
+
+  keptUntilReleased: {
+    dependency() {
+      const cluster = new RetryStory().start('first').end('first', 'succeeded');
+      cluster.accepts(add(job('a', {}, 'first')), deleteTask('first'), cancel('a'));
+      cluster.accepts({ type: 'purge', upTo: 1 }).apply(submit('first'));
+    },
+  },
+
+  boundedTaskBytes: {
+    cancel() {
+      const run = { type: 'exec', argv: ['x'.repeat(100_000)] } as const;
+      new RetryStory().accepts(add(array('a', 25, { run }))).accepts(cancel('a'));
     },
   },
 

@@ -73,8 +73,27 @@ t.test('update, cancel, retry and delete', async (t) => {
 
   await client.cancelTasks({ queue });
   const { stdout } = await cluster.cli('delete', '--state', 'cancelled', ...selection, '--json');
-  t.same(JSON.parse(stdout), { total: 30, changed: 30, rejectedCount: 0, rejected: [] });
+  t.same(JSON.parse(stdout), {
+    total: 30,
+    changed: 30,
+    descendants: 0,
+    rejectedCount: 0,
+    rejected: [],
+  });
   t.same((await list('cancelled')).sort(), ids.slice(0, 10));
+
+  for (const id of ['by-id', 'by-filter']) {
+    const array = { from: 1, to: 4 };
+    await client.submit('x', null, { id, array, queue: id });
+    await client.cancel(id);
+    await client.waitFor(id);
+
+    const args = id === 'by-id' ? [id] : ['--state', 'cancelled', '--kind', 'workflow'];
+    const dryRun = await cluster.cli('delete', ...args, '--dry-run');
+    t.match(dryRun.stderr, /1 task and 4 descendants would be deleted/);
+    const { stdout, stderr } = await cluster.cli('delete', ...args);
+    t.match(stdout + stderr, /deleted with 4 descendants|1 task and 4 descendants deleted/);
+  }
 
   for (const id of ['delete', 'update', 'retry-named']) {
     await client.submit('x', null, { id });

@@ -56,6 +56,9 @@ export const BLANK_SPEC = createSpec('' as TaskId, { type: 'handler', name: '' }
 /** A cluster that has skipped 0.14.0 runs this build at this version, until its upgrade is finished. */
 export const VERSION_10: ClusterVersion = { number: 10, release: '0.13.0', next: null };
 
+/** The version during an upgrade from 0.14.0. */
+export const VERSION_11: ClusterVersion = { number: 11, release: '0.14.0', next: null };
+
 /** The version of a new cluster. */
 export const NEWEST_VERSION: ClusterVersion = {
   number: getNewestVersion(VERSIONS),

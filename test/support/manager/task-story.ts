@@ -14,9 +14,12 @@ export const run = { type: 'handler', name: 'work' } as const;
 
 export const DURING_UPGRADE = { version: VERSION_10 } as const;
 
-export async function openStory(options: VirtualClusterOptions = {}) {
+export async function openStory(
+  options: VirtualClusterOptions = {},
+  capacity: { slots?: number } = {},
+) {
   const sim = await VirtualCluster.open({ managers: 3, ...options });
-  const node = await sim.wait(sim.register(sim.leader, 'n'));
+  const node = await sim.wait(sim.register(sim.leader, 'n', capacity));
 
   const call = <Name extends JsonRoute>(
     name: Name,

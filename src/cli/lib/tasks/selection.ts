@@ -71,6 +71,8 @@ export interface TaskAction<Flags extends SelectionFlags> {
     filter: BulkFilter,
     flags: Flags,
   ) => Promise<BulkResult | null>;
+  /** For `--dry-run` with ids: how many descendants would go too. Null if that is unknown. */
+  readonly countDescendants?: (client: Client, taskIds: string[]) => Promise<number | null>;
   /** Returns why a task stays although it matches, if the task's view alone tells that. */
   readonly findRefusal?: (task: TaskView, filter: Filter) => QuorateError | null;
   /** Changes the named tasks, and prints a line for each. Default: `actInTurn`. */
@@ -120,7 +122,8 @@ async function applyToIds<Flags extends SelectionFlags>(
 ): Promise<void> {
   if (flags.dryRun === true) {
     const tasks = await Promise.all(taskIds.map((id) => client.getTask(id)));
-    return printDryRun(tasks, action.done, flags);
+    const descendants = await action.countDescendants?.(client, taskIds);
+    return printDryRun(tasks, descendants, action.done, flags);
   }
 
   continueOnOutputError(CHANGES_STAY);
@@ -158,8 +161,9 @@ async function previewMatches<Flags extends SelectionFlags>(
 ): Promise<number> {
   const tasks = await findTasks(client, filter);
   const preview = await action.preview?.(client, filter, flags);
+  // The leader's preview has the same refusals, and more.
   const refused = tasks.flatMap((task) => {
-    const error = action.findRefusal?.(task, filter);
+    const error = preview ? null : action.findRefusal?.(task, filter);
     return error ? [{ id: task.id, error }] : [];
   });
   const leftOut = new Set([...(preview?.leftOut ?? []), ...refused.map(({ id }) => id)]);
@@ -167,6 +171,7 @@ async function previewMatches<Flags extends SelectionFlags>(
   printRejections([...(preview?.rejected ?? []), ...refused]);
   printDryRun(
     tasks.filter(({ id }) => !leftOut.has(id)),
+    preview?.descendants,
     action.done,
     flags,
   );
@@ -182,10 +187,21 @@ async function findTasks(client: Client, filter: Filter): Promise<TaskView[]> {
   return found;
 }
 
-function printDryRun(tasks: readonly TaskView[], done: string, flags: SelectionFlags): void {
+/** For example `1 task and 4 descendants`. */
+function formatTasks(count: number, descendants: number | null | undefined): string {
+  const tasks = pluralize(count, 'task');
+  return descendants ? `${tasks} and ${pluralize(descendants, 'descendant')}` : tasks;
+}
+
+function printDryRun(
+  tasks: readonly TaskView[],
+  descendants: number | null | undefined,
+  done: string,
+  flags: SelectionFlags,
+): void {
   if (flags.json === true) for (const task of tasks) printJson(task);
   else if (tasks.length > 0) print(formatTaskTable(tasks, clusterNowMs()));
-  printStderr(`${pluralize(tasks.length, 'task')} would be ${done}`);
+  printStderr(`${formatTasks(tasks.length, descendants)} would be ${done}`);
 }
 
 /** Shows the progress and the result of a change in the leader, and returns its number of tasks. */
@@ -221,8 +237,10 @@ function reportResult(done: string, flags: SelectionFlags, result: BulkResult): 
   }));
   if (flags.json === true) printJson({ ...result, rejected });
 
-  const { changed, rejectedCount } = result;
-  printStderr(`${pluralize(changed, 'task')} ${done}, ${formatCount(rejectedCount)} rejected`);
+  const { changed, descendants, rejectedCount } = result;
+  printStderr(
+    `${formatTasks(changed, descendants)} ${done}, ${formatCount(rejectedCount)} rejected`,
+  );
   if (rejectedCount > 0) throw new ExitError(EXIT.failed);
   return result.total;
 }

@@ -9,7 +9,8 @@
  *   repeat its submit for that long, and the task must not run twice.
  * - Otherwise nothing.
  *
- * After its `heldUntil`, a later purge looks at the tombstone again.
+ * The first two are *kept* until the leader finds that nothing needs them any more
+ * (controllers/kept-tasks.ts). Any other tombstone is purged again after its `heldUntil`.
  */
 
 import type { Command, Outcome } from '../../../model/command.ts';
@@ -23,6 +24,7 @@ import {
   type Task,
   type TaskLinks,
 } from '../../../model/task.ts';
+import { eraseErrors } from '../../../model/tasks/erased-errors.ts';
 import { EVENT_KINDS, isJob } from '../../../model/tasks/kind.ts';
 import { createTask, withOptions } from '../../../model/tasks/spec.ts';
 import type { ClusterTime } from '../../../model/time.ts';
@@ -41,9 +43,11 @@ import {
   listSlots,
   Slot,
   type Tombstone,
+  UNTIL_RELEASED,
 } from '../../state/tasks/finished.ts';
 import { deletePayload, payloadsOf } from '../../state/tasks/payloads.ts';
 import { hashString } from '../../state/util/id-hash.ts';
+import { checkNotRetried, markBeingDeleted } from './delete-mark.ts';
 import { recordDeletion, recordRemovedSuccess } from './removals.ts';
 
 const EMPTY: Tombstone = { state: 'empty', heldUntil: 0, task: null };
@@ -89,14 +93,18 @@ function deleteDescendants(
   const root = state.tasks.get(rootId);
   if (root !== undefined)
     return { code: 'taskNotFinished', taskId: rootId, state: root.status.state };
-  const slots = selected.filter((slot) => slot.state !== 'retried');
+  const marksRoot = hasRule(state, 'deleteMarks');
+  const refusal = marksRoot ? checkNotRetried(context, rootId, selected) : null;
+  if (refusal !== null) return refusal;
 
+  const slots = selected.filter((slot) => slot.state !== 'retried');
   for (const slot of slots) if (!slot.isDeleted) releaseHaltAndKey(state, slot.getTask());
 
   // If the root holds the children of a parent that stays, that parent's undo needs their histories.
   const keepsInputs = findRemains(context, rootId)?.own.links?.owner !== undefined;
   const needs = new Needs(context, { keepsInputs, deletedRootId: rootId });
   clearSlots(state, slots, needs, { retryWindowMs, byUser: true, clearsTombstones: true });
+  if (marksRoot) markBeingDeleted(context, rootId);
   return { code: 'ok', revision: context.index };
 }
 
@@ -158,9 +166,11 @@ function clearSlots(
       holdsTask(slot.state) || clearsTombstones
         ? (needs.toNeededTombstone(slot, retryWindowMs) ??
           toUnneededTombstone(slot, retryWindowMs, nowMs))
-        : reviseTombstone(slot, needs, nowMs);
-    if (tombstone !== null)
-      tombstones.push([slot, byUser ? markErased(state, tombstone) : tombstone]);
+        : reviseTombstone(slot, needs, retryWindowMs, nowMs);
+    if (tombstone === null) continue;
+    // A tombstone that an earlier release has marked still has its errors.
+    const isErased = byUser || tombstone.task?.status.isErased === true;
+    tombstones.push([slot, isErased ? markErased(state, tombstone) : tombstone]);
   }
 
   if (tombstones.some(([slot, tombstone]) => byUser || releasesErasedData(slot, tombstone)))
@@ -174,16 +184,18 @@ function clearSlots(
 function markErased(state: ClusterState, tombstone: Tombstone): Tombstone {
   const { task } = tombstone;
   if (!task?.status.finishedSeq || !hasRule(state, 'recordedRemovals')) return tombstone;
-  const status = { ...task.status, isErased: true };
+  const needed = hasRule(state, 'erasedErrors') ? eraseErrors(task) : task.status;
+  const status = { ...needed, isErased: true };
   return { ...tombstone, task: createTask(task, task.submitted, task.queuedSeq, status) };
 }
 
 /** Whether the new tombstone has less of a task that a user has deleted earlier. */
-function releasesErasedData(slot: Slot, { task }: Tombstone): boolean {
+function releasesErasedData(slot: Slot, { task, heldUntil }: Tombstone): boolean {
   if (!slot.isDeleted) return false;
   const { status, own } = slot.getTask();
   const isUnchanged = task?.status.isErased && task.own.links?.isDigest === own.links?.isDigest;
-  return status.isErased && !isUnchanged;
+  const losesOldErrors = heldUntil === UNTIL_RELEASED && slot.heldUntil !== UNTIL_RELEASED;
+  return status.isErased && (!isUnchanged || losesOldErrors);
 }
 
 /** Removes from the rest of the state what the slot has and its new tombstone does not keep. */
@@ -230,7 +242,14 @@ function toUnneededTombstone(slot: Slot, retryWindowMs: number, nowMs: ClusterTi
 /**
  * Reviews a slot that already has a tombstone. Returns the new tombstone, or null for no change.
  */
-function reviseTombstone(slot: Slot, needs: Needs, nowMs: ClusterTime): Tombstone | null {
+function reviseTombstone(
+  slot: Slot,
+  needs: Needs,
+  retryWindowMs: number,
+  nowMs: ClusterTime,
+): Tombstone | null {
+  if (slot.heldUntil === UNTIL_RELEASED && !needs.isNeeded(slot))
+    return toUnneededTombstone(slot, retryWindowMs, nowMs);
   if (slot.heldUntil <= nowMs) return needs.toNeededTombstone(slot, 0) ?? EMPTY;
   if (!needs.hasUnusedPayload(slot)) return null;
 
@@ -249,7 +268,7 @@ function ensureDigest(slot: Slot, task: FullTask): FullTask {
   return isWhole ? digestTask(task) : task;
 }
 
-/** Bounds on the time until a kept tombstone is checked again, which grows with its age. */
+/** Without `keptUntilReleased`, a needed tombstone is held for a time that grows with its age. */
 const MIN_HOLD_MS = 60_000;
 const MAX_HOLD_MS = 3_600_000;
 
@@ -284,25 +303,34 @@ export class Needs {
 
   /** The tombstone that keeps the task's outcome and result, or null if nothing needs them. */
   toNeededTombstone(slot: Slot, retryWindowMs: number): Tombstone | null {
-    const { nowMs } = this.#context.state;
-    const isDependency = this.isDependency(slot.id);
-    // PERF: other tasks need no decoding.
-    if (slot.state === 'retried' || (!isDependency && !slot.isMember)) return null;
+    if (!this.isNeeded(slot)) return null;
 
+    const { state } = this.#context;
+    const { nowMs } = state;
     const task = slot.getTask();
     const workflow = this.#findNeededParent(task);
     const isPartOfNeededWork = workflow !== null || this.#isNeededByOwner(task);
-    const isNeeded = isDependency || isPartOfNeededWork;
-    if (task.status.finishedAt === null || !isNeeded) return null;
-
     const mayRerun = task.status.state !== 'succeeded' || workflow?.rerunsSuccesses === true;
     const staysAsItIs = this.#keepsInputs && (slot.isDeleted || (isPartOfNeededWork && mayRerun));
-    const holdMs = Math.min(Math.max(nowMs - task.status.finishedAt, MIN_HOLD_MS), MAX_HOLD_MS);
+    const ageMs = nowMs - (task.status.finishedAt as ClusterTime);
+    const holdMs = Math.min(Math.max(ageMs, MIN_HOLD_MS), MAX_HOLD_MS);
     return {
       state: 'deleted',
-      heldUntil: nowMs + Math.max(holdMs, retryWindowMs),
+      heldUntil: hasRule(state, 'keptUntilReleased')
+        ? UNTIL_RELEASED
+        : nowMs + Math.max(holdMs, retryWindowMs),
       task: staysAsItIs ? task : ensureDigest(slot, task),
     };
+  }
+
+  isNeeded(slot: Slot): boolean {
+    const isDependency = this.isDependency(slot.id);
+    // PERF: other tasks need no decoding.
+    if (slot.state === 'retried' || (!isDependency && !slot.isMember)) return false;
+
+    const task = slot.getTask();
+    if (task.status.finishedAt === null) return false;
+    return isDependency || this.#findNeededParent(task) !== null || this.#isNeededByOwner(task);
   }
 
   isDependency(id: TaskId): boolean {

@@ -34,6 +34,7 @@ import { findOwnHalt, waitsForRetry } from '../queues/ordered-groups.ts';
 import { findForcedDescendant } from '../steps/forced-descendants.ts';
 import { findMissingChoice, findRetryObstacle } from '../steps/manual-retry.ts';
 import { getSearchCost } from '../workflows/end-tasks.ts';
+import { findUnfinishedDelete } from './delete-mark.ts';
 
 /** The work units (end-tasks.ts) spent so far. Each check adds its own cost. */
 export type Cost = { units: number };
@@ -91,6 +92,8 @@ export function checkTaskItself(
   const { id } = finished;
   const wrongKind = checkRetriedKind(finished);
   if (wrongKind !== null) return wrongKind;
+  const unfinishedDelete = findUnfinishedDelete(context, finished);
+  if (unfinishedDelete !== null) return rejected(id, unfinishedDelete);
 
   const error = finished.status.result?.errors.at(-1);
   if (error?.name === RECORD_LOST.name && error.code === RECORD_LOST.code)

@@ -101,7 +101,7 @@ export function planLinkedTasks(
 }
 
 /** Limited, because a handler may run itself as its own child without end. */
-const MAX_ANCESTORS = 8;
+export const MAX_ANCESTORS = 8;
 
 /** The nearest ancestors of the children of `owner`. Returns null for any other workflow. */
 function listAncestors({ state }: ApplyContext, owner: TaskId | undefined): TaskId[] | null {

@@ -14,6 +14,7 @@ import { type CauseContext, divideBacklog } from './wait-causes.ts';
 /** The queues that have settings, a pause or tasks. */
 export function collectQueueNames({ queues, paused, finished }: ClusterState): Set<string> {
   const names = new Set([...queues.byName.keys(), ...paused.keys(), ...finished.byQueue.keys()]);
+  for (const name of finished.kept.keys()) names.add(name);
   names.delete(ALL_TASKS);
   names.delete(ALL_SERVICES);
   return names;
@@ -29,13 +30,14 @@ export function queueView(context: CauseContext, name: string) {
   const queue = state.queues.byName.get(name);
   const { pending = 0, assigned = 0, running = 0 } = queue?.counts ?? {};
   const { succeeded = 0, failed = 0, cancelled = 0 } = state.finished.byQueue.get(name) ?? {};
+  const kept = state.finished.kept.get(name);
   const heldUntil = Math.max(queue?.heldUntil ?? 0, queue?.limiter?.heldUntil ?? 0);
   return {
     name,
     settings: queue?.settings ?? QUEUE_SETTINGS,
     paused: isQueuePaused(state, name),
     postponedUntil: heldUntil > nowMs ? toWallTime(state.clockSegments, heldUntil) : null,
-    counts: { pending, assigned, running, succeeded, failed, cancelled },
+    counts: { pending, assigned, running, succeeded, failed, cancelled, ...(kept && { kept }) },
     pendingReasons: queue === undefined ? NO_REASONS : countReasons(context, queue),
     backlog: queue?.due.size ?? 0,
     retrying: queue?.retrying.size ?? 0,

@@ -17,6 +17,7 @@ import { hasIrreversibleWork } from '../../../model/steps/undo.ts';
 import type { Attempt, Task } from '../../../model/task.ts';
 import { hasBegun, hasHistory } from '../../../model/tasks/attempts.ts';
 import { compressedBytes } from '../../../model/tasks/payload-size.ts';
+import { shell } from '../../../model/text/shell.ts';
 import type { ClusterState, TaskEntry } from '../../state/state.ts';
 import { findRow, headerOf, readEntry, readRow, readRowName } from '../../state/steps/records.ts';
 import { findTaskOrRemains, listMembers, type Reader, resultView } from '../workflows/workflows.ts';
@@ -52,25 +53,45 @@ export function findRulesVersion(reader: Reader, task: Task): number | undefined
   return chooseRulesVersion(reader.state, task.status.history, parentHeader);
 }
 
+/** A child, or the workflow of a call's children, was deleted while its parent could still run. */
+export class ChildGoneError extends Error {
+  constructor(parent: Task, id: TaskId) {
+    super(
+      shell`the children of task ${parent.id} are incomplete, because ${id} was deleted. To finish that delete, run: quorate delete ${parent.id}`,
+    );
+  }
+}
+
+/** Without the error, a parent would take the rest for all its children, and return a wrong sum. */
+function* listChildren(reader: Reader, parent: Task, workflowId: TaskId, from: number) {
+  const workflow = findChildren(reader, parent, workflowId);
+  if (workflow === null) throw new ChildGoneError(parent, workflowId);
+
+  for (const { index, id, task: child } of listMembers(reader, workflow, from)) {
+    if (child === null) throw new ChildGoneError(parent, id);
+    yield { index, id, child };
+  }
+}
+
 /**
  * Like `listResults`, for the children with this name. The values never change: a child that had
  * not succeeded when the wait ended has none, even if it was retried since. To continue a list,
- * pass the `position` of a result as the last argument.
+ * pass the `position` of a result as the last argument. Throws ChildGoneError.
  */
 export function* listChildResults(reader: Reader, task: Task, name: string, [from = 0]: number[]) {
   const ended = findRow(reader, task.status.history, 'children', name);
-  const workflow = ended && findChildren(reader, task, ended.workflowId);
-  if (!ended || !workflow) return;
-  for (const { index, id, task: child } of listMembers(reader, workflow, from)) {
+  if (!ended) return;
+  for (const { index, id, child } of listChildren(reader, task, ended.workflowId, from)) {
     const hadSucceeded =
-      child?.status.state === 'succeeded' && child.status.finishedSeq <= ended.finishedSeq;
+      child.status.state === 'succeeded' && child.status.finishedSeq <= ended.finishedSeq;
     yield { position: [index], result: resultView(id, hadSucceeded ? child : null) };
   }
 }
 
 /**
  * The children that the entry at `entryIndex` has started, for a parent that asks which have
- * failed. `result` is null for a child that had succeeded when the wait ended.
+ * failed. `result` is null for a child that had succeeded when the wait ended. Throws
+ * ChildGoneError.
  */
 export function* listChildFailures(
   reader: Reader,
@@ -81,24 +102,22 @@ export function* listChildFailures(
   const header = headerOf(task);
   if (entryIndex >= header.length) return;
   const { entry, workflowId } = readEntry(reader, header, entryIndex);
-  const workflow = workflowId && findChildren(reader, task, workflowId);
-  if (!workflow) return;
+  if (workflowId === undefined) return;
 
   const endedSeq = findRow(reader, header, 'children', entry.name)?.finishedSeq ?? Infinity;
-  for (const { index, id, task: child } of listMembers(reader, workflow, from)) {
-    const hadSucceeded =
-      child?.status.state === 'succeeded' && child.status.finishedSeq <= endedSeq;
-    const { error = null, errors = [] } = child?.status.result ?? {};
+  for (const { index, id, child } of listChildren(reader, task, workflowId, from)) {
+    const hadSucceeded = child.status.state === 'succeeded' && child.status.finishedSeq <= endedSeq;
+    const { error = null, errors = [] } = child.status.result ?? {};
     const result = {
       id,
       value: null,
       exitCode: null,
       output: '',
-      state: child?.status.state ?? null,
+      state: child.status.state,
       error,
       // Leave out the stack frames and the members of each error.
       errors: errors.map(({ frames, members, ...fields }) => fields),
-      needsUndo: child !== null && isLeftToParent(child),
+      needsUndo: isLeftToParent(child),
     };
     yield { position: [index], result: hadSucceeded ? null : result };
   }

@@ -66,7 +66,8 @@ export class FinishedSearch {
     const { scope, state, sinceMs, untilMs } = this.#filter;
     if (head.untilMs < sinceMs || head.fromMs > untilMs) return null;
     if (state !== null && !hasState(head, state)) return null;
-    if (!head.groups.some((group) => this.#coversSlot(group))) return null;
+    const mayMatch = (group: SlotGroup) => group.state !== 'deleted' && this.#coversSlot(group);
+    if (!head.groups.some(mayMatch)) return null;
 
     const seesAllTasks = scope === EVERYTHING;
     if (seesAllTasks && !this.#hashes.every((hash) => hasHash(head, hash))) return null;

@@ -25,7 +25,32 @@ import type { SlotGroup } from '../../state/tasks/pack-header.ts';
 /** Limits for one command, because selecting and applying block the event loop. */
 export const MAX_PURGED_TASKS = 1000;
 const MAX_READ_PACKS = 64;
-const MAX_CHECKED_GROUPS = 5000;
+const MAX_READ_BYTES = 4 << 20;
+const MAX_CHECKS = 5000;
+
+/** What one command reads. `checks` counts the small tests that need only memory. */
+export interface PurgeWork {
+  slots: number;
+  packs: number;
+  bytes: number;
+  checks: number;
+}
+
+export const isPurgeFull = ({ slots, packs, bytes, checks }: PurgeWork): boolean =>
+  slots >= MAX_PURGED_TASKS ||
+  packs >= MAX_READ_PACKS ||
+  bytes >= MAX_READ_BYTES ||
+  checks >= MAX_CHECKS;
+
+/** Whether no limit may remove the task, because a halted group or an outstanding undoing needs it. */
+export const isSpared = ({ finished, queues }: ClusterState, slot: Slot): boolean =>
+  slot.heldUntil === UNTIL_UNDONE ||
+  isKeptByHalt(queues, slot) ||
+  (slot.kind === 'workflow' && finished.heldMembers.has(slot.id));
+
+/** How many removed tasks have left a result that other tasks need. */
+export const countKept = ({ finished }: ClusterState): number =>
+  finished.kept.values().reduce((sum, count) => sum + count, 0);
 
 const FIRST_SEQ = 1;
 
@@ -48,42 +73,38 @@ export interface PurgeSlice {
  * A task whose undoing is outstanding is never selected, because somebody may be owed a refund.
  */
 export function selectPurge(
-  { finished, queues }: ClusterState,
+  state: ClusterState,
   lookup: RecordLookup,
   from: number,
   isDue: (slot: SlotGroup) => boolean,
   accept: (slot: Slot) => boolean = () => true,
 ): PurgeSlice {
+  const { finished } = state;
   const slice: PurgeSlice = { upTo: 0, seqs: [], slots: 0, next: null };
   let head = findHead(finished, from, OR_NEWER);
   // As long as no slot is left out, `upTo` alone describes the selection.
   let isPrefix = head === findHead(finished, FIRST_SEQ, OR_NEWER);
 
   const mayGo = (slot: SlotGroup): boolean => slot.heldUntil !== UNTIL_UNDONE && isDue(slot);
-  const isNeeded = (slot: Slot): boolean =>
-    isKeptByHalt(queues, slot) || (slot.kind === 'workflow' && finished.heldMembers.has(slot.id));
 
-  let readPacks = 0;
-  let checkedGroups = 0;
+  const work: PurgeWork = { slots: 0, packs: 0, bytes: 0, checks: 0 };
   for (; head !== null; head = findHead(finished, head.last + 1, OR_NEWER)) {
-    const isSliceFull =
-      slice.slots >= MAX_PURGED_TASKS ||
-      readPacks >= MAX_READ_PACKS ||
-      checkedGroups >= MAX_CHECKED_GROUPS;
-    if (isSliceFull) return { ...slice, next: head.first };
+    work.slots = slice.slots;
+    if (isPurgeFull(work)) return { ...slice, next: head.first };
 
-    checkedGroups += head.groups.length;
+    work.checks += head.groups.length;
     if (!head.groups.some(mayGo)) {
       isPrefix = false;
       continue;
     }
 
-    readPacks++;
     const pack = readPack(finished, head.first, lookup);
+    work.packs++;
+    work.bytes += pack.lines.length;
     for (let seq = head.first; seq <= head.last; seq++) {
       const slot = new Slot(pack, seq - head.first);
       if (slot.state === 'empty') continue;
-      if (!mayGo(slot) || isNeeded(slot) || !accept(slot)) {
+      if (!mayGo(slot) || isSpared(state, slot) || !accept(slot)) {
         isPrefix = false;
         continue;
       }

@@ -19,6 +19,7 @@ import {
   type TaskSpec,
   type WorkflowSpec,
 } from '../../../model/task.ts';
+import { eraseErrors } from '../../../model/tasks/erased-errors.ts';
 import type { ClusterTime } from '../../../model/time.ts';
 import {
   conditionOf,
@@ -137,6 +138,8 @@ const MAX_ERROR_CHARS = 200;
 /** The WorkflowTask (src/protocol) of a member. */
 export function memberView(state: ClusterState, id: TaskId, task: Task | null) {
   const isUnexpanded = task === null && state.graph.findReservation(id) !== null;
+  // Until the cluster has the rule `erasedErrors`, a deleted member is stored with its errors.
+  const status = task?.status.isErased ? eraseErrors(task) : task?.status;
   // Attempts from before a manual retry are ignored.
   const last = task?.status.attempts.findLast(
     (attempt) => attempt.assignedAt >= task.status.retriedAt,
@@ -152,7 +155,7 @@ export function memberView(state: ClusterState, id: TaskId, task: Task | null) {
     handler: task && handlerOf(workflowOf(task)?.uses[0]?.run ?? task.run),
     dependsOn: (task?.own.links?.dependsOn ?? []).map(dependencyView),
     causedBy: task && getCause(task),
-    error: task?.status.result?.error?.slice(0, MAX_ERROR_CHARS) ?? null,
+    error: status?.result?.error?.slice(0, MAX_ERROR_CHARS) ?? null,
     attempt: task?.status.attempt ?? 0,
     nodeId: task?.status.nodeId ?? null,
     startedAt: toDate(state, last?.startedAt ?? last?.assignedAt),

@@ -6,6 +6,7 @@
  */
 
 import type { TaskId } from '../../../model/ids.ts';
+import { queueOf } from '../../../model/queue.ts';
 import type { FinishedState, FullTask } from '../../../model/task.ts';
 import type { ClusterTime } from '../../../model/time.ts';
 import { asBuffer } from '../../codec/bytes.ts';
@@ -19,11 +20,11 @@ import {
   type SlotState,
 } from '../../codec/records.ts';
 import { decodeTask, encodeTask } from '../../codec/task-record.ts';
-import { addHashes } from './pack-header.ts';
+import { addHashes, UNTIL_RELEASED } from './pack-header.ts';
 
 /** Limits of a pack. PERF: the whole record is read to find one task. */
 const FINISHED_PACK_TASKS = 64;
-const PACK_BYTES = 32 << 10;
+export const PACK_BYTES = 32 << 10;
 
 const NO_BYTES = Buffer.alloc(0);
 const SEPARATOR = Buffer.of(LINE_FEED);
@@ -173,13 +174,15 @@ export class FinishedPack {
   /** Replaces the slots at these offsets. A pack that becomes empty must not be used again. */
   replace(tombstones: ReadonlyMap<number, Tombstone>): void {
     const { header } = this;
-    for (const [offset, { state, heldUntil }] of tombstones) {
+    for (const [offset, { state, heldUntil, task }] of tombstones) {
       header.states[offset] = state;
       header.heldUntil[offset] = heldUntil;
-      // Only a retried task can still be listed, so the others get a neutral kind and queue.
+      // A retried task is still listed, and a kept one is counted. The others get a neutral kind and
+      // queue.
       if (state !== 'retried') {
-        header.kinds[offset] = 'job';
-        header.queues[offset] = '';
+        const kept = heldUntil === UNTIL_RELEASED ? task : null;
+        header.kinds[offset] = kept?.options.kind ?? 'job';
+        header.queues[offset] = kept === null ? '' : queueOf(kept);
       }
       if (state === 'empty') header.ids[offset] = '' as TaskId;
     }
@@ -188,9 +191,18 @@ export class FinishedPack {
     const isSearchable = header.states.some((state) => holdsTask(state) || state === 'retried');
     if (!isSearchable) header.hashes.length = 0;
 
+    for (const [offset, { task }] of tombstones) this.replaceLine(offset, task);
+  }
+
+  /** The header stays as it is, so it must also describe the new task. */
+  replaceLine(offset: number, task: FullTask | null): void {
     this.#newLines ??= new Map();
-    for (const [offset, { task }] of tombstones)
-      this.#newLines.set(offset, task === null ? NO_BYTES : Buffer.from(encodeTask(task)));
+    this.#newLines.set(offset, task === null ? NO_BYTES : Buffer.from(encodeTask(task)));
+  }
+
+  /** The size of the encoded task in a slot. */
+  measure(offset: number): number {
+    return this.#getLine(offset).length;
   }
 
   encode(): Uint8Array {

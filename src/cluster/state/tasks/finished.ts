@@ -44,17 +44,18 @@ import {
   type SlotState,
 } from '../../codec/records.ts';
 import { FinishedIndex } from './finished-index.ts';
-import { FinishedPack, getLines, type Tombstone } from './finished-pack.ts';
+import { FinishedPack, getLines, PACK_BYTES, type Tombstone } from './finished-pack.ts';
 import {
   addToSummary,
   headBytes,
   type PackSummary,
   sealSummary,
   toPackSummary,
+  UNTIL_RELEASED,
   UNTIL_UNDONE,
 } from './pack-header.ts';
 
-export { UNTIL_UNDONE };
+export { UNTIL_RELEASED, UNTIL_UNDONE };
 
 export interface FinishedTasks {
   /** The slots that hold a task or are `deleted`: at most one for each id. */
@@ -63,6 +64,8 @@ export interface FinishedTasks {
   readonly byQueue: Map<string, OutcomeCounts>;
   /** The same for workflows and instances, by `schedulingQueueOf` (model/queue.ts). */
   readonly internal: Map<string, OutcomeCounts>;
+  /** For each queue, the number of its tombstones with `UNTIL_RELEASED`. */
+  readonly kept: Map<string, number>;
   /** For each workflow, its members with `UNTIL_UNDONE`, which cannot run without the workflow. */
   readonly heldMembers: Map<string, number>;
   /** For each queue, the number of its jobs whose undoing is outstanding. */
@@ -89,6 +92,11 @@ export interface FinishedTasks {
    * added since the cache was last emptied. PERF: neighbouring tasks are often read together.
    */
   readonly cache: { readonly packs: Map<number, FinishedPack>; bytes: number };
+  /**
+   * The slots of the large workflows that were found last. PERF: each command about a member looks at
+   * its workflow, whose inputs can take megabytes.
+   */
+  readonly largeWorkflows: Map<TaskId, Slot>;
   /** Packs that begin after this finishedSeq have no record. */
   writtenSeq: number;
 }
@@ -151,6 +159,11 @@ export class Slot {
     return this.#pack.mayReplaceOthers(this.#offset);
   }
 
+  /** The size of the encoded task, without its payloads. */
+  get bytes(): number {
+    return this.#pack.measure(this.#offset);
+  }
+
   /** The slot must hold a task, or be `deleted`. */
   getTask(): FullTask {
     this.#task ??= this.#pack.getTask(this.#offset);
@@ -167,6 +180,13 @@ export class Slot {
       getOrCreate(byPack, slot.#pack, () => new Map()).set(slot.#offset, tombstone);
     for (const [pack, byOffset] of byPack) replaceSlots(finished, pack, byOffset);
   }
+
+  /** Stores a change of the slot's task that affects neither the header of its pack nor any count. */
+  static rewrite(finished: FinishedTasks, slot: Slot, task: FullTask): void {
+    forgetWorkflows(finished, slot.#pack);
+    slot.#pack.replaceLine(slot.#offset, task);
+    markPack(finished, slot.#pack);
+  }
 }
 
 /** If no pack has the wanted task, `findHead` returns the next newer pack. */
@@ -175,6 +195,8 @@ export const OR_NEWER = 1;
 const ALREADY_DURABLE = 0;
 /** Enough for about 15,000 small tasks. */
 const MAX_CACHED_BYTES = 6 << 20;
+/** Enough for an array in a workflow, with room to spare. */
+const MAX_LARGE_WORKFLOWS = 4;
 /** About what the header of a full pack takes on the heap. */
 const DECODED_HEADER_BYTES = 8 << 10;
 
@@ -207,6 +229,7 @@ export const createFinishedTasks = (): FinishedTasks => ({
   index: new FinishedIndex(),
   byQueue: new Map(),
   internal: new Map(),
+  kept: new Map(),
   heldMembers: new Map(),
   outstandingUndos: new Map(),
   owingUndo: new Map(),
@@ -219,6 +242,7 @@ export const createFinishedTasks = (): FinishedTasks => ({
   addedBytes: 0,
   unflushed: new Map(),
   cache: { packs: new Map(), bytes: 0 },
+  largeWorkflows: new Map(),
   writtenSeq: 0,
 });
 
@@ -273,6 +297,7 @@ function replaceSlots(
   tombstones: ReadonlyMap<number, Tombstone>,
 ): void {
   const { header } = pack;
+  forgetWorkflows(finished, pack);
   const index = findHeadIndex(finished, header.first);
   finished.headBytes -= headBytes(finished.heads[index] as PackSummary);
 
@@ -288,6 +313,14 @@ function replaceSlots(
   // A head has a group for each kind of slot that is not empty, so no groups means no content.
   if (head.groups.length > 0) markPack(finished, pack);
   else deletePack(finished, pack);
+}
+
+/** A remembered slot may belong to another copy of the pack, which would miss a change. */
+function forgetWorkflows({ largeWorkflows }: FinishedTasks, { header }: FinishedPack): void {
+  for (const [id, { finishedSeq }] of largeWorkflows) {
+    const offset = finishedSeq - header.first;
+    if (offset >= 0 && offset < header.ids.length) largeWorkflows.delete(id);
+  }
 }
 
 function markPack(finished: FinishedTasks, pack: FinishedPack): void {
@@ -317,7 +350,7 @@ function deletePack(finished: FinishedTasks, pack: FinishedPack): void {
 
 /** Adds a slot to the index and the counts, or removes it. */
 function countSlot(
-  { index, byQueue, internal, heldMembers, outstandingUndos, owingUndo }: FinishedTasks,
+  { index, byQueue, internal, kept, heldMembers, outstandingUndos, owingUndo }: FinishedTasks,
   { first, ids, states, kinds, queues, heldUntil }: FinishedHeader,
   offset: number,
   sign: 1 | -1,
@@ -331,6 +364,7 @@ function countSlot(
     const wasIndexed = index.remove(id, first);
     invariant(wasIndexed, 'a finished task is in the index', id, first);
   }
+  if (heldUntil[offset] === UNTIL_RELEASED) addToSum(kept, queues[offset] as string, sign);
   if (state === 'deleted') return;
 
   // The id of a member begins with the ids of the workflows around it, as in `WORKFLOW:ARRAY:7`.
@@ -354,12 +388,22 @@ function countSlot(
 /** The slot of a finished task, or of a deleted one whose id is still remembered; or null. */
 export function findSlot(finished: FinishedTasks, id: TaskId, lookup: RecordLookup): Slot | null {
   if (finished.index.size === 0) return null;
-  return finished.index.find(id, (first) => {
+  const { largeWorkflows } = finished;
+  const remembered = largeWorkflows.size > 0 ? largeWorkflows.get(id) : undefined;
+  if (remembered !== undefined) return remembered;
+
+  const slot = finished.index.find(id, (first) => {
     const pack = readPack(finished, first, lookup);
     const offset = pack.header.ids.lastIndexOf(id);
     const state = pack.header.states[offset];
     return state === 'deleted' || holdsTask(state) ? new Slot(pack, offset) : null;
   });
+
+  if (slot?.kind === 'workflow' && slot.bytes >= PACK_BYTES) {
+    if (largeWorkflows.size >= MAX_LARGE_WORKFLOWS) largeWorkflows.clear();
+    largeWorkflows.set(id, slot);
+  }
+  return slot;
 }
 
 /** The finished task with this id, or null. */

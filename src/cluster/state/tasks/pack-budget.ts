@@ -8,10 +8,15 @@
  * much as consecutive tasks do, and a limit on the number of tasks does not bound the work. A
  * PackBudget therefore counts the packs, by their size.
  *
+ * A task with 80 KB of variables is encoded and written again when it ends or is retried, which
+ * costs as much as a hundred small tasks. So the budget also counts the size of each large task.
+ *
  * The budget counts every text that may have been dropped from memory, whether this replica holds
  * the text or not, so all replicas stop at the same task (docs/decisions/cluster.md#texts-on-disk).
  */
+import type { TaskId } from '../../../model/ids.ts';
 import type { Task } from '../../../model/task.ts';
+import { weighRecord } from '../sizes.ts';
 import { packOf } from './pack-number.ts';
 import type { TaskStore } from './unfinished.ts';
 
@@ -25,16 +30,21 @@ const READ_BYTES = 4 << 10;
  */
 const FINISHED_PER_PACK = 32;
 const FINISHED_PACK_BYTES = 16 << 10;
+/** Smaller tasks are limited well enough by their number. */
+const LARGE_TASK_BYTES = 4 << 10;
 
 /** Bounds the disk work of one batch of commands. */
 export class PackBudget {
   readonly #tasks: TaskStore;
   readonly #packs = new Set<number>();
   readonly #finishedPacks = new Set<number>();
+  /** The tasks whose size has been looked at. Null if sizes do not count. */
+  readonly #measured: Set<TaskId> | null;
   #bytes = 0;
 
-  constructor(tasks: TaskStore) {
+  constructor(tasks: TaskStore, { countsLargeTasks = false } = {}) {
     this.#tasks = tasks;
+    this.#measured = countsLargeTasks ? new Set() : null;
   }
 
   get isSpent(): boolean {
@@ -46,6 +56,7 @@ export class PackBudget {
    * before.
    */
   add(task: Task): number {
+    this.#addIfLarge(task);
     const pack = packOf(task);
     if (this.#packs.has(pack)) return 0;
     this.#packs.add(pack);
@@ -56,9 +67,17 @@ export class PackBudget {
   }
 
   /** Counts the read of a finished task. */
-  addFinished({ status }: Task): void {
-    const pack = Math.floor(status.finishedSeq / FINISHED_PER_PACK);
+  addFinished(task: Task): void {
+    this.#addIfLarge(task);
+    const pack = Math.floor(task.status.finishedSeq / FINISHED_PER_PACK);
     if (!this.#finishedPacks.has(pack)) this.#bytes += FINISHED_PACK_BYTES;
     this.#finishedPacks.add(pack);
+  }
+
+  #addIfLarge(task: Task): void {
+    if (this.#measured === null || this.#measured.has(task.id)) return;
+    this.#measured.add(task.id);
+    const bytes = weighRecord(task);
+    if (bytes >= LARGE_TASK_BYTES) this.#bytes += bytes;
   }
 }

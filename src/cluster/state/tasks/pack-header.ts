@@ -47,6 +47,9 @@ interface CountedGroup extends SlotGroup {
 /** The `heldUntil` of a task whose undoing is outstanding. Only a retry or a delete removes it. */
 export const UNTIL_UNDONE: ClusterTime = Number.MAX_SAFE_INTEGER;
 
+/** The `heldUntil` of a tombstone that other tasks need. The leader purges it when none does. */
+export const UNTIL_RELEASED: ClusterTime = UNTIL_UNDONE - 1;
+
 /** Whether the pack may lead to a task in this state. A retried task can be in any state by now. */
 export const hasState = ({ groups }: PackSummary, state: TaskState): boolean =>
   groups.some((group) => group.state === state || group.state === 'retried');

@@ -166,6 +166,12 @@ export function TaskCounts({ queue }: { readonly queue: QueueView }) {
             row(capitalize(formatReason(reason)), pendingReasons[reason], 'pending', reason),
           )}
           {LATER_STATES.map((state) => row(capitalize(state), counts[state], state))}
+          {counts.kept !== undefined && (
+            <tr>
+              <th scope="row">Kept for failures and dependents</th>
+              <td class="number">{count(counts.kept)}</td>
+            </tr>
+          )}
         </tbody>
       </table>
     </Section>

@@ -14,7 +14,8 @@
  * still lie ahead. Otherwise the pass would purge newer tasks in their place.
  *
  * Each finished task has a *slot* in a record on disk. After a purge, the slot may keep the task's
- * id reserved until `heldUntil`, and a later pass frees it.
+ * id reserved until `heldUntil`, and a later pass frees it. Slots that keep a result for other tasks
+ * have passes of their own (kept-tasks.ts).
  */
 import { holdsTask } from '../../../cluster/codec/records.ts';
 import {
@@ -24,6 +25,7 @@ import {
 } from '../../../cluster/queries/tasks/kept-failures.ts';
 import {
   computeExcess,
+  countKept,
   isOlderThan,
   MAX_PURGED_TASKS,
   selectPurge,
@@ -41,6 +43,7 @@ import type { ClusterTime, MonotonicTime } from '../../../model/time.ts';
 import { getClusterFlags, getLargest } from '../../shared/cluster-flags.ts';
 import { REPORT_TTL_MS } from '../manager-reports.ts';
 import type { Controller, ControllerContext, Decision, Now } from './controller.ts';
+import { KeptTasks, MAX_KEPT_SHARE } from './kept-tasks.ts';
 
 /** The pause after a pass that found little to delete. */
 const IDLE_INTERVAL_MS = 5000;
@@ -66,6 +69,7 @@ export const taskRetentionController = (context: ControllerContext): Controller 
 
 class TaskRetention implements Controller {
   readonly #context: ControllerContext;
+  readonly #kept = new KeptTasks();
   #nextPassAt: MonotonicTime = 0;
   /** The number of the finished task at which the pass continues. */
   #nextSeq = FIRST_SEQ;
@@ -84,10 +88,26 @@ class TaskRetention implements Controller {
   }
 
   idleMs(): number {
-    return this.#isAtStart ? Number.POSITIVE_INFINITY : 0;
+    return this.#isAtStart && !this.#kept.isInPass ? Number.POSITIVE_INFINITY : 0;
   }
 
   *reconcile(state: ClusterState, now: Now): Iterable<Decision> {
+    yield* this.#releaseKept(state, now);
+    yield* this.#purgeDue(state, now);
+  }
+
+  *#releaseKept(state: ClusterState, now: Now): Iterable<Decision> {
+    if (!this.#kept.isDue(state, now) || this.#awaitsFlags(now.monotonic)) return;
+
+    const { maxFinishedTasks, retryWindowMs } = this.#getLimits();
+    const isOverLimit = countFinished(state) + countKept(state) > maxFinishedTasks;
+    const reader = { state, lookup: this.#context.host.lookup };
+    const seqs = this.#kept.advance(reader, now, { maxFinishedTasks, retryWindowMs, isOverLimit });
+    if (seqs.length > 0)
+      yield { commands: [{ type: 'purge', upTo: 0, seqs, retryWindowMs }], requeue: true };
+  }
+
+  *#purgeDue(state: ClusterState, now: Now): Iterable<Decision> {
     const mayFreeHeap = this.#isAtStart || this.#isFreeingHeap;
     const wasFreeingHeap = this.#isFreeingHeap;
     this.#isFreeingHeap = mayFreeHeap && state.finished.headBytes > getMaxIndexBytes(state);
@@ -174,7 +194,8 @@ class TaskRetention implements Controller {
   }
 
   #updateExcess(state: ClusterState, maxFinishedTasks: number): void {
-    if (countFinished(state) <= maxFinishedTasks) this.#excess = null;
+    const kept = Math.min(countKept(state), Math.floor(maxFinishedTasks * MAX_KEPT_SHARE));
+    if (countFinished(state) + kept <= maxFinishedTasks) this.#excess = null;
     else if (this.#isAtStart) {
       // `internal` counts the tasks that are not jobs, such as the instances of services.
       const counts = new Map([...state.finished.byQueue, ...state.finished.internal]);
@@ -183,7 +204,12 @@ class TaskRetention implements Controller {
         const failed = outcomes.failed - (this.#failureExcess.get(queue)?.failed ?? 0);
         counts.set(queue, { ...outcomes, failed });
       }
-      this.#excess = computeExcess(counts, maxFinishedTasks);
+      this.#excess = computeExcess(counts, maxFinishedTasks - kept);
+
+      // Kept results displace only the failures that keep them, and only after an alert.
+      const withoutKept = computeExcess(counts, maxFinishedTasks);
+      for (const [queue, excess] of this.#excess)
+        excess.failed = Math.min(excess.failed, withoutKept.get(queue)?.failed ?? 0);
     }
   }
 

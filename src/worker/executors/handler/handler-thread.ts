@@ -4,6 +4,7 @@ import type { Assignment } from '../../../protocol/schemas/workers.ts';
 import { sleep, systemClock } from '../../../shared/clock.ts';
 import type { Logger } from '../../../shared/logger.ts';
 import { describeThrown } from '../describe-thrown.ts';
+import { codedError } from '../errors.ts';
 import type { OutputStream } from '../exec/launcher.ts';
 import type { Executor, ExecutorHooks, HistoryPort, RunningAttempt } from '../executor.ts';
 import { AttemptOutput } from '../output.ts';
@@ -37,7 +38,10 @@ let assignment: Assignment | null = null;
 let running: RunningAttempt | null = null;
 
 /** The calls of hooks that wait for the main thread's response, by their number. */
-const requests = new Map<number, (response: { value?: unknown; error?: string }) => void>();
+const requests = new Map<
+  number,
+  (response: { value?: unknown; error?: string; isPurged?: boolean }) => void
+>();
 let lastRequest = 0;
 /** The announced length of the running attempt's history, and who is told of it. */
 let historyWatch: { length: number; listener?: (length: number) => void } = { length: 0 };
@@ -52,9 +56,10 @@ function callHook(owner: Assignment, hook: CalledHook, args: unknown[]): Promise
   return new Promise<never>((resolve, reject) => {
     if (owner !== assignment) throw new Error('the attempt has ended');
     const request = ++lastRequest;
-    requests.set(request, ({ value, error }) =>
-      error === undefined ? resolve(value as never) : reject(new Error(error)),
-    );
+    requests.set(request, ({ value, error, isPurged }) => {
+      if (error === undefined) resolve(value as never);
+      else reject(isPurged ? codedError('resultPurged', error) : new Error(error));
+    });
     emit({ type: 'call', request, hook, args });
   });
 }

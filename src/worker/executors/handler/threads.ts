@@ -29,6 +29,7 @@ import {
   stoppedOutcome,
   withOutput,
 } from '../executor.ts';
+import { isResultPurged } from '../results.ts';
 import type { HandlerInfo } from './describe.ts';
 import { GracePeriod } from './grace-period.ts';
 import { listNodeFlags } from './register-tsx.ts';
@@ -52,6 +53,8 @@ export type ThreadCommand =
       readonly request: number;
       readonly value?: unknown;
       readonly error?: string;
+      /** The error has the code `resultPurged`, which the thread must pass on to the handler. */
+      readonly isPurged?: boolean;
     };
 /** The hook, and the methods of the history, that have a response. */
 export type CalledHook =
@@ -452,7 +455,9 @@ class HandlerThread {
       if (call === undefined) throw new Error('the attempt has ended');
       this.send({ type: 'response', request, value: await Reflect.apply(call, history, args) });
     } catch (error) {
-      this.send({ type: 'response', request, error: safeString(error) });
+      const isPurged = isResultPurged(error);
+      const text = isPurged ? (error as Error).message : safeString(error);
+      this.send({ type: 'response', request, error: text, isPurged });
     }
   }
 

@@ -32,7 +32,7 @@ export function bulkHandlers({ replica, clock, config }: HandlersOptions) {
     // that the change can leave out the tasks that come later.
     const { revision, queuedSeq, finishedSeq, nowMs } = replica.state;
     const start = { revision, queuedSeq, finishedSeq, at: Math.floor(nowMs) };
-    return { start, total: 0, changed: 0 };
+    return { start, total: 0, changed: 0, descendants: 0 };
   }
 
   async function advance(

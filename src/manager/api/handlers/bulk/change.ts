@@ -14,6 +14,7 @@ import type { Command, Outcome } from '../../../../model/command.ts';
 import type { TaskId } from '../../../../model/ids.ts';
 import type { Task, TaskState } from '../../../../model/task.ts';
 import { must } from '../../../../model/util/invariant.ts';
+import { hasRule, type Versioned } from '../../../../model/versions.ts';
 import { QuorateError } from '../../../../protocol/errors.ts';
 import type { BulkProgress } from '../../../../protocol/schemas/tasks.ts';
 import type { Clock } from '../../../../shared/clock.ts';
@@ -55,6 +56,8 @@ export interface Plan {
   readonly maxChangedBefore: number;
   /** The tasks that the search has found, but that are no targets, each with the reason. */
   readonly leftOut?: ReadonlyMap<TaskId, Refusal>;
+  /** Only for a delete: how many further jobs go with each target, if there are any. */
+  readonly descendants?: ReadonlyMap<TaskId, number>;
   /** Called after each slice. */
   onChanged?(ids: ReadonlySet<TaskId>): void;
 }
@@ -77,18 +80,27 @@ export interface Position {
   readonly start: Start;
   readonly total: number;
   readonly changed: number;
+  readonly descendants: number;
 }
 
 export function parseBulkPosition(text: string): Position {
-  if (!/^\d{1,15}(:\d{1,15}){5}$/.test(text)) throw invalidCursor(text);
-  const [revision = 0, queuedSeq = 0, finishedSeq = 0, at = 0, total = 0, changed = 0] = text
+  if (!/^\d{1,15}(:\d{1,15}){5,6}$/.test(text)) throw invalidCursor(text);
+  const [revision = 0, queuedSeq = 0, finishedSeq = 0, at = 0, ...counts] = text
     .split(':')
     .map(Number);
-  return { start: { revision, queuedSeq, finishedSeq, at }, total, changed };
+  const [total = 0, changed = 0, descendants = 0] = counts;
+  return { start: { revision, queuedSeq, finishedSeq, at }, total, changed, descendants };
 }
 
-const formatPosition = ({ start, total, changed }: Position): string =>
-  [start.revision, start.queuedSeq, start.finishedSeq, start.at, total, changed].join(':');
+function formatPosition(
+  { start, total, changed, descendants }: Position,
+  state: Versioned,
+): string {
+  const numbers = [start.revision, start.queuedSeq, start.finishedSeq, start.at, total, changed];
+  // Until the upgrade is finished, the next leader may be one that rejects a seventh number.
+  if (descendants > 0 && hasRule(state, 'deleteMarks')) numbers.push(descendants);
+  return numbers.join(':');
+}
 
 /** The limits of a search in one call, and of a slice. A slice is one proposal. */
 const MAX_SEARCH_MS = 500;
@@ -117,6 +129,7 @@ export class BulkChange implements OpenChange {
   /** Unlike the other counts, `total` and `changed` include the work before a repeated search. */
   #total = 0;
   #changed: number;
+  #descendants: number;
   #rejectedCount = 0;
   /** How many targets have been changed, skipped or rejected. */
   #settled = 0;
@@ -128,6 +141,7 @@ export class BulkChange implements OpenChange {
     this.#earlierProgress = from;
     this.#changed = from.changed;
     this.#total = from.total;
+    this.#descendants = from.descendants;
 
     const onFound = ({ options: { kind }, status }: Task, countedAs = status.state): void => {
       const name = kind === 'job' ? countedAs : kind;
@@ -166,12 +180,15 @@ export class BulkChange implements OpenChange {
 
     const isSearching = this.#plan === null;
     const hasMore = isSearching || this.#settled < this.size;
-    const position = formatPosition({ start, total: this.#total, changed: this.#changed });
+    const descendants = this.#descendants;
+    const counts = { total: this.#total, changed: this.#changed, descendants };
+    const position = formatPosition({ start, ...counts }, replica.state);
     return {
       isSearching,
       found: { ...this.#foundCounts },
       total: Math.max(this.#total, this.size),
       changed: this.#changed,
+      ...(this.#plan?.descendants && { descendants }),
       rejectedCount: this.#rejectedCount,
       rejected: [...this.#rejected],
       ...(isDryRun && this.#plan?.leftOut?.size && { leftOut: [...this.#plan.leftOut.keys()] }),
@@ -191,6 +208,10 @@ export class BulkChange implements OpenChange {
     // may raise it. But only tasks that the search no longer finds can have been changed.
     const noLongerFound = this.#total - remaining;
     this.#changed = Math.min(noLongerFound, Math.max(changed, plan.maxChangedBefore));
+
+    // A repeated search misses the descendants that have been deleted already.
+    const descendants = plan.descendants?.values().reduce((sum, count) => sum + count, 0) ?? 0;
+    this.#descendants = Math.max(this.#descendants, descendants);
 
     for (const id of missing) this.#reject(id, taskNotFound(id));
     for (const [id, refusal] of plan.leftOut ?? []) this.#reject(id, refusal);
@@ -228,6 +249,7 @@ export class BulkChange implements OpenChange {
     const changedIds = new Set<TaskId>();
     for (const [index, target] of slice.entries()) {
       const verdict = must(verdicts[index], 'each target has a verdict');
+      if (!hasRemoved(verdict)) this.#descendants -= this.#plan?.descendants?.get(target.id) ?? 0;
       if (verdict === 'changed') changedIds.add(target.id);
       else if (verdict !== 'skipped') {
         this.#reject(target.id, verdict);
@@ -285,6 +307,10 @@ export class BulkChange implements OpenChange {
       this.#rejected.push({ id, code, detail: message });
   }
 }
+
+/** This error comes after a delete that has taken place. */
+const hasRemoved = (verdict: Verdict): boolean =>
+  verdict === 'changed' || (verdict !== 'skipped' && verdict.code === 'descendantsUnknown');
 
 const isCommand = (decision: Decision): decision is Command =>
   typeof decision === 'object' && !(decision instanceof QuorateError);

@@ -3,6 +3,7 @@
  * task that may have descendants is deleted by the code of the single call.
  */
 
+import { weighRecord } from '../../../../cluster/state/sizes.ts';
 import type { TaskId } from '../../../../model/ids.ts';
 import { getUndoState } from '../../../../model/steps/undo.ts';
 import { TASK_STATES, type Task } from '../../../../model/task.ts';
@@ -10,11 +11,17 @@ import { type ErrorCode, QuorateError } from '../../../../protocol/errors.ts';
 import { checkDeleteByFilter } from '../../../../protocol/owed-undos.ts';
 import { COMMAND_BYTES } from '../propose.ts';
 import { requireLeadership } from '../read-consistency.ts';
-import { ChildIndex } from '../tasks/child-index.ts';
-import { type Deletion, deleteFamily } from '../tasks/delete.ts';
+import {
+  type Deletion,
+  deleteFamily,
+  FAR_SEQS,
+  findDeletable,
+  listJobIds,
+  requireNoStrays,
+} from '../tasks/delete.ts';
 import { mayHaveDescendants } from '../tasks/descendants.ts';
 import type { Planner, Refusal, Target, Verdict } from './change.ts';
-import { requireRoom, type Selection } from './selection.ts';
+import { requireRoom, type Search, type Selection } from './selection.ts';
 
 const STATES = ['succeeded', 'failed', 'cancelled'] as const;
 /**
@@ -22,15 +29,21 @@ const STATES = ['succeeded', 'failed', 'cancelled'] as const;
  * a record to itself. A slice has 64 such tasks.
  */
 const HEAVY_BYTES = 8 << 10;
-const FAR_SEQS = 32;
+/** A delete only reads its task, so a slice may have this many times the bytes of other changes. */
+const READ_DISCOUNT = 8;
 /** Any other error, such as a lost leadership, ends the call, and the client repeats the call. */
-const REFUSALS: readonly ErrorCode[] = ['permissionDenied', 'taskNotFinished'];
+const REFUSALS: readonly ErrorCode[] = [
+  'permissionDenied',
+  'taskNotFinished',
+  'descendantsUnknown',
+];
 
 /** What is kept of a selected task. */
 interface Found {
   readonly id: TaskId;
   /** The task's number in the order of finishing, or 0 for a named task that is unfinished. */
   readonly finishedSeq: number;
+  readonly bytes: number;
   readonly mayHaveDescendants: boolean;
 }
 
@@ -40,7 +53,6 @@ export const planDelete = (retryWindowMs: number): Planner =>
     const { replica, caller, start, hasIds } = selection;
     const found = new Map<TaskId, Found>();
     const leftOut = new Map<TaskId, Refusal>();
-    let oldestSubmitAt = start.at;
 
     // A named task that is unfinished is selected too, so that its refusal is reported.
     yield* selection.visitMatches(hasIds ? TASK_STATES : STATES, (task) => {
@@ -49,25 +61,55 @@ export const planDelete = (retryWindowMs: number): Planner =>
       if (finishedSeq > start.finishedSeq || found.has(id)) return;
       requireRoom(found.size, 'delete');
 
-      found.set(id, { id, finishedSeq, mayHaveDescendants: mayHaveDescendants(task) });
+      const bytes = weighRecord(task);
+      found.set(id, { id, finishedSeq, bytes, mayHaveDescendants: mayHaveDescendants(task) });
       const refusal = hasIds ? null : checkDeleteByFilter(id, getUndoState(task), selection.query);
       if (refusal !== null) leftOut.set(id, refusal);
-      oldestSubmitAt = Math.min(oldestSubmitAt, task.submitted.at);
       onFound(task);
     });
     // This change may have deleted the named tasks before the search was repeated.
     if (isResumed) selection.missing.clear();
 
-    const remaining = [...found.values()].filter(({ id }) => !leftOut.has(id));
-    remaining.sort((a, b) => a.finishedSeq - b.finishedSeq);
-    const index = new ChildIndex(replica, oldestSubmitAt);
+    for (const id of leftOut.keys()) found.delete(id);
+
+    const deletion = { replica, caller, retryWindowMs };
+    const sorted = [...found.values()].sort((a, b) => a.finishedSeq - b.finishedSeq);
+    const descendants = yield* countDescendants(selection, sorted, deletion);
     return {
-      targets: listTargets(selection, remaining, { replica, caller, retryWindowMs, index }),
+      targets: listTargets(selection, sorted, deletion),
+      descendants,
       leftOut,
       maxChangedBefore: Number.POSITIVE_INFINITY,
       onChanged: (ids) => requireLeadership(replica).nodeFailures.forgetErrors(ids, replica.state),
     };
   };
+
+/** PERF: ancestors come first, so that no part of a deep family is searched twice. */
+async function* countDescendants(
+  selection: Selection,
+  sorted: readonly Found[],
+  deletion: Deletion,
+): Search<Map<TaskId, number>> {
+  const counts = new Map<TaskId, number>();
+  const selected = new Set(sorted.map(({ id }) => id));
+  const seen = new Set<TaskId>();
+  for (const { id, mayHaveDescendants } of sorted.toReversed()) {
+    const task = mayHaveDescendants && !seen.has(id) ? selection.find(id) : null;
+    if (task === null) continue;
+
+    try {
+      const family = await findDeletable(deletion, task, (each) => selected.has(each));
+      const further = listJobIds(family).filter((each) => !seen.has(each) && !selected.has(each));
+      if (further.length > 0) counts.set(id, further.length);
+      for (const each of family.generations.flat()) seen.add(each.id);
+    } catch (error) {
+      // The task's turn will show whether it is still refused.
+      toVerdict(error);
+    }
+    yield;
+  }
+  return counts;
+}
 
 function* listTargets(
   selection: Selection,
@@ -76,12 +118,12 @@ function* listTargets(
 ): Generator<Target, void> {
   const { retryWindowMs } = deletion;
   let previousSeq = 0;
-  for (const { id, finishedSeq, mayHaveDescendants } of sorted) {
+  for (const { id, finishedSeq, bytes, mayHaveDescendants } of sorted) {
     const isHeavy = mayHaveDescendants || finishedSeq - previousSeq > FAR_SEQS;
     previousSeq = finishedSeq;
     yield {
       id,
-      bytes: isHeavy ? HEAVY_BYTES : COMMAND_BYTES,
+      bytes: Math.max(isHeavy ? HEAVY_BYTES : COMMAND_BYTES, bytes / READ_DISCOUNT),
       decide() {
         const command = { type: 'deleteTask', taskId: id, retryWindowMs } as const;
         const isUnchanged = selection.findFinishedSlot(id)?.finishedSeq === finishedSeq;
@@ -101,12 +143,19 @@ function* listTargets(
 
 async function tryDeleteFamily(deletion: Deletion, task: Task): Promise<Verdict> {
   try {
-    await deleteFamily(deletion, task);
+    const family = await findDeletable(deletion, task);
+    await deleteFamily(deletion, task, family);
+    await requireNoStrays(deletion, task, family);
     return 'changed';
   } catch (error) {
-    if (!(error instanceof QuorateError)) throw error;
-    if (error.code === 'taskNotFound') return 'changed';
-    if (REFUSALS.includes(error.code)) return error;
-    throw error;
+    return toVerdict(error);
   }
+}
+
+/** Throws the error again, unless it concerns only one task. */
+function toVerdict(error: unknown): Verdict {
+  if (!(error instanceof QuorateError)) throw error;
+  if (error.code === 'taskNotFound') return 'changed';
+  if (REFUSALS.includes(error.code)) return error;
+  throw error;
 }

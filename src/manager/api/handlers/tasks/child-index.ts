@@ -1,23 +1,26 @@
 /*
  * The children of one `runChildren` form a workflow, whose *owner* is their parent. The state has no
  * way from a finished parent to all of those workflows, so a delete searches the finished tasks.
- * The deletes of one bulk change share an index, or each of them would repeat that search.
+ * All deletes share an index, or a loop over many parents would repeat that search for each of them.
  */
 
 import { holdsTask } from '../../../../cluster/codec/records.ts';
-import type { Reader } from '../../../../cluster/queries/workflows/workflows.ts';
+import { MAX_ANCESTORS } from '../../../../cluster/commands/workflows/check-submit.ts';
+import { findTaskOrRemains, type Reader } from '../../../../cluster/queries/workflows/workflows.ts';
 import { findHead, OR_NEWER, readPackIf, Slot } from '../../../../cluster/state/tasks/finished.ts';
 import type { FinishedPack } from '../../../../cluster/state/tasks/finished-pack.ts';
 import type { PackSummary, SlotGroup } from '../../../../cluster/state/tasks/pack-header.ts';
 import { type TaskId, taskId } from '../../../../model/ids.ts';
 import { MAX_CHILDREN } from '../../../../model/steps/history.ts';
-import type { Task } from '../../../../model/task.ts';
+import type { Submission, Task } from '../../../../model/task.ts';
 import type { ClusterTime } from '../../../../model/time.ts';
 import { addTo } from '../../../../model/util/multimap.ts';
+import { hasRule } from '../../../../model/versions.ts';
 import type { Replica } from '../../../replica/replica.ts';
 import { requireLeadership } from '../read-consistency.ts';
 
 const PACKS_PER_SLICE = 16;
+const OR_OLDER = -1;
 /** The id of a child, or of a member below that child, begins with `WORKFLOW:INDEX`. */
 const CHILD_ID = /^([^:]+):(\d+)(:|$)/;
 
@@ -37,39 +40,93 @@ export async function pauseSearch(replica: Replica): Promise<void> {
   requireLeadership(replica);
 }
 
+/** The index that all deletes of this leadership share. */
+export function getChildIndex(replica: Replica): ChildIndex {
+  const { childIndex, host } = requireLeadership(replica);
+  return childIndex.getOrCreate(host.clock.nowMs(), () => new ChildIndex(replica)) as ChildIndex;
+}
+
+/** Nothing is ever removed from the index, so the tasks that it names may be gone. */
 export class ChildIndex {
+  readonly #replica: Replica;
   readonly #byOwner = new Map<TaskId, Set<TaskId>>();
+  readonly #owners = new Map<TaskId, TaskId>();
   /** For each workflow, the highest index of a child that has left a trace. */
   readonly #lastIndexes = new Map<string, number>();
   /** The workflows for which the `ancestors` of a child have been read. */
   readonly #tracedWorkflows = new Set<TaskId>();
-  readonly #owners: PackScan;
-  readonly #members: PackScan;
+  /** The workflows whose children may have more ancestors than they name. */
+  readonly #cutShort = new Map<TaskId, Submission>();
+  /** The index covers the packs from the first of these finishedSeqs to before the second. */
+  #fromSeq: number;
+  #nextSeq: number;
+  #packsSincePause = 0;
 
-  /** The index covers the tasks that have finished at `since` or later. */
-  constructor(replica: Replica, since: ClusterTime) {
-    this.#owners = new PackScan(replica, since, (reader, head) => this.#addOwners(reader, head));
-    this.#members = new PackScan(replica, since, (reader, head) => this.#addMembers(reader, head));
+  constructor(replica: Replica) {
+    this.#replica = replica;
+    this.#nextSeq = replica.state.finishedSeq + 1;
+    this.#fromSeq = this.#nextSeq;
   }
 
-  /**
-   * The ids of the finished workflows of this parent's children. Some may be gone by now. PERF: only
-   * if the parent `mayHaveForgotten` a workflow, the children are searched too, which takes longer.
-   */
-  async listOwned(
-    ownerId: TaskId,
-    { mayHaveForgotten }: { readonly mayHaveForgotten: boolean },
-  ): Promise<TaskId[]> {
-    await this.#owners.catchUp();
-    if (mayHaveForgotten) await this.#members.catchUp();
+  /** Extends the index to all tasks that have finished at `since` or later. */
+  async cover(since: ClusterTime): Promise<void> {
+    while (this.#addNextPack(since)) {
+      if (++this.#packsSincePause % PACKS_PER_SLICE === 0) await pauseSearch(this.#replica);
+    }
+  }
+
+  /** The ids of the finished workflows of this parent's children. */
+  listOwned(ownerId: TaskId): TaskId[] {
     return [...(this.#byOwner.get(ownerId) ?? [])];
   }
 
   /** For a workflow that is gone: how many of its first children may have left anything. */
-  async countChildren(workflowId: TaskId): Promise<number> {
-    await this.#owners.catchUp();
-    await this.#members.catchUp();
+  countChildren(workflowId: TaskId): number {
     return (this.#lastIndexes.get(workflowId) ?? -1) + 1;
+  }
+
+  /** The workflows from this period whose line of owners ends at a gone one, oldest first. */
+  listUntraced(fromRevision: number, untilAt: ClusterTime): TaskId[] {
+    const known = new Map<TaskId, boolean>();
+    const isInPeriod = ({ revision, at }: Submission) => revision >= fromRevision && at <= untilAt;
+    return this.#cutShort
+      .entries()
+      .filter(([id, submitted]) => isInPeriod(submitted) && this.#isUntraced(id, known))
+      .toArray()
+      .sort(([, a], [, b]) => a.revision - b.revision)
+      .map(([id]) => id);
+  }
+
+  /** `known` collects the answers, because the workflows of a deep family share their line. */
+  #isUntraced(workflowId: TaskId, known: Map<TaskId, boolean>): boolean {
+    const line = new Set<TaskId>();
+    let id: TaskId | null = workflowId;
+    while (id !== null && !known.has(id) && !line.has(id) && this.#owners.has(id)) {
+      line.add(id);
+      id = findWorkflowId(this.#owners.get(id) as TaskId);
+    }
+
+    // A workflow that exists and has no owner is an ordinary workflow, and so the top of its family.
+    const isUntraced =
+      id !== null && (known.get(id) ?? findTaskOrRemains(createReader(this.#replica), id) === null);
+    for (const each of line) known.set(each, isUntraced);
+    return isUntraced;
+  }
+
+  /** Adds a newer pack, or else an older one. The newest pack is added again when it has grown. */
+  #addNextPack(since: ClusterTime): boolean {
+    const { finished } = this.#replica.state;
+    const head =
+      findHead(finished, this.#nextSeq, OR_NEWER) ??
+      findHead(finished, this.#fromSeq - 1, OR_OLDER);
+    if (head === null || (head.last < this.#nextSeq && head.untilMs < since)) return false;
+
+    const reader = createReader(this.#replica);
+    this.#addOwners(reader, head);
+    this.#addMembers(reader, head);
+    this.#fromSeq = Math.min(this.#fromSeq, head.first);
+    this.#nextSeq = Math.max(this.#nextSeq, head.last + 1);
+    return true;
   }
 
   #addOwners(reader: Reader, head: PackSummary): void {
@@ -98,7 +155,9 @@ export class ChildIndex {
       const hasRemains = holdsTask(slot.state) || slot.isDeleted;
       if (!hasRemains || this.#tracedWorkflows.has(workflowId)) continue;
       this.#tracedWorkflows.add(workflowId);
-      this.#addAncestors(slot.getTask());
+      const child = slot.getTask();
+      this.#addAncestors(child);
+      if (mayLackAncestors(reader, child)) this.#cutShort.set(workflowId, child.submitted);
     }
   }
 
@@ -113,6 +172,7 @@ export class ChildIndex {
 
   #addOwner(ownerId: TaskId, workflowId: TaskId): void {
     addTo(this.#byOwner, ownerId, workflowId);
+    this.#owners.set(workflowId, ownerId);
     this.#addChild(ownerId);
   }
 
@@ -124,46 +184,24 @@ export class ChildIndex {
   }
 }
 
+/** Whether the task may be a child whose list of `ancestors` does not reach the top of its family. */
+function mayLackAncestors({ state }: Reader, { own: { links }, submitted }: Task): boolean {
+  if (links?.parent === undefined || links.isElement) return false;
+
+  // The upgrade that has brought `ancestors` has also set `incompleteUntil`.
+  const mayPredateLists =
+    !hasRule(state, 'deletedDescendants') || submitted.revision <= state.removals.incompleteUntil;
+  if (links.ancestors === undefined) return mayPredateLists;
+
+  // A shorter list can begin with a child too, if that child is from before the upgrade.
+  const [top] = links.ancestors;
+  const mayBeCut = links.ancestors.length === MAX_ANCESTORS || state.removals.incompleteUntil > 0;
+  return mayBeCut && top !== undefined && CHILD_ID.test(top);
+}
+
 const readPackWith = (
   { state, lookup }: Reader,
   head: PackSummary,
   field: string,
 ): FinishedPack | null =>
   readPackIf(state.finished, head.first, lookup, (lines) => lines.includes(field));
-
-type VisitPack = (reader: Reader, head: PackSummary) => void;
-
-/** Visits each pack of finished tasks once, and the newest pack again when it has grown. */
-class PackScan {
-  readonly #replica: Replica;
-  readonly #since: ClusterTime;
-  readonly #visit: VisitPack;
-  #nextSeq = 1;
-  #running: Promise<void> | null = null;
-
-  constructor(replica: Replica, since: ClusterTime, visit: VisitPack) {
-    this.#replica = replica;
-    this.#since = since;
-    this.#visit = visit;
-  }
-
-  catchUp(): Promise<void> {
-    this.#running ??= this.#scan().finally(() => {
-      this.#running = null;
-    });
-    return this.#running;
-  }
-
-  async #scan(): Promise<void> {
-    let packs = 0;
-    for (;;) {
-      const head = findHead(this.#replica.state.finished, this.#nextSeq, OR_NEWER);
-      if (head === null) return;
-      this.#nextSeq = head.last + 1;
-      if (head.untilMs < this.#since) continue;
-
-      this.#visit(createReader(this.#replica), head);
-      if (++packs % PACKS_PER_SLICE === 0) await pauseSearch(this.#replica);
-    }
-  }
-}

@@ -3,7 +3,11 @@
  * called the owner here. The tasks that belong to the workflow are its members.
  */
 
-import { listChildFailures, listChildResults } from '../../../../cluster/queries/steps/history.ts';
+import {
+  ChildGoneError,
+  listChildFailures,
+  listChildResults,
+} from '../../../../cluster/queries/steps/history.ts';
 import {
   countActiveMembers,
   getCountedState,
@@ -218,7 +222,9 @@ export function workflowHandlers(options: HandlersOptions) {
       const position = parsePosition(query.cursor ?? null);
 
       if (query.failedChildren !== undefined) {
-        const children = listChildFailures(createReader(), task, query.failedChildren, position);
+        const children = requireChildren(
+          listChildFailures(createReader(), task, query.failedChildren, position),
+        );
         const { views, next } = takePage(clock, children, MAX_RESULTS, ({ result }) => result);
         return {
           results: views,
@@ -230,7 +236,7 @@ export function workflowHandlers(options: HandlersOptions) {
       const results =
         query.children === undefined
           ? listResults(createReader(), task, position)
-          : listChildResults(createReader(), task, query.children, position);
+          : requireChildren(listChildResults(createReader(), task, query.children, position));
       const { views, next } = takePage(
         clock,
         results,
@@ -243,6 +249,17 @@ export function workflowHandlers(options: HandlersOptions) {
       return { results: views, cursor: next?.position.join('.') ?? null };
     },
   });
+}
+
+/** Every worker takes this code as final, so a worker of the previous release fails too. */
+function* requireChildren<Item>(children: Iterable<Item>): Generator<Item> {
+  try {
+    yield* children;
+  } catch (error) {
+    if (error instanceof ChildGoneError)
+      throw new QuorateError('dependencyNotFound', error.message);
+    throw error;
+  }
 }
 
 /**

@@ -153,3 +153,36 @@ t.test('a node no longer shows the error of a deleted task', async (t) => {
   await changeAll('deleteTasks', { filter: { state: 'failed' } });
   t.notMatch(await getNode(), /secret error/);
 });
+
+t.test('a dry run and the delete count the descendants that are not selected', async (t) => {
+  for (const [filter, total, descendants] of [
+    [{ ids: ['parent'] }, 1, 2],
+    [{ queue: 'work' }, 2, 1],
+    [{ queue: 'other' }, 1, 0],
+  ] as const) {
+    const { call, changeAll } = await openFamily();
+    t.match(await call('deleteTasks', { body: { filter, dryRun: true } }), { total, descendants });
+    t.match(await changeAll('deleteTasks', { filter }), { changed: total, descendants });
+  }
+});
+
+t.test('the count of descendants outlasts a lost response and a failover', async (t) => {
+  const { call, changeAll, failOver } = await openFamily();
+  const filter = { ids: ['parent'] };
+  const { cursor } = await call('deleteTasks', { body: { filter, dryRun: true } });
+  await call('deleteTasks', { body: { filter, cursor } });
+  await failOver();
+  t.match(await changeAll('deleteTasks', { filter, cursor }), { changed: 1, descendants: 2 });
+});
+
+t.test('the descendants of a refused task are not counted', async (t) => {
+  const { call, changeAll } = await openFamily();
+  const filter = { ids: ['parent'] };
+  const caller = { ...ANONYMOUS, name: 'team', role: 'submit' as const, queues: ['work'] };
+  const body = { filter, dryRun: true };
+  t.match(await call('deleteTasks', { body }, { caller }), { descendants: 0 });
+
+  const { cursor } = await call('deleteTasks', { body });
+  await call('retryTask', { params: { id: 'kids:0' } });
+  t.match(await changeAll('deleteTasks', { filter, cursor }), { rejectedCount: 1, descendants: 0 });
+});

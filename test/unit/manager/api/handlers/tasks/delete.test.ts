@@ -1,8 +1,11 @@
 /** A delete removes a task's descendants. Every input, result and error here contains "secret". */
 
+import { findRemains } from '../../../../../../src/cluster/state/tasks/finished.ts';
 import { ANONYMOUS } from '../../../../../../src/manager/shared/roles.ts';
 import { taskId } from '../../../../../../src/model/ids.ts';
-import { children, job } from '../../../../../support/cluster/story.ts';
+import { NOTHING, VERSION_11 } from '../../../../../support/cluster/replicas.ts';
+import { startChildren } from '../../../../../support/cluster/retry-story.ts';
+import { children, job, times } from '../../../../../support/cluster/story.ts';
 import t from '../../../../../support/exact-tap.ts';
 import {
   FAMILY,
@@ -237,3 +240,92 @@ t.test('a node shows the error of a task until a user removes the task', async (
   await call('purgeTasks', { body: { olderThan: 0 } });
   t.same(await listErrors(), []);
 });
+
+t.test('a delete counts the descendants, but no workflows and nothing that was gone', async (t) => {
+  t.equal((await (await open()).remove()).descendants, 2);
+
+  const { remove } = await open();
+  t.equal((await remove('grandkids:0')).descendants, 0);
+  t.equal((await remove()).descendants, 1);
+});
+
+for (const [when, options] of [
+  ['', {}],
+  [', also during an upgrade', { version: VERSION_11 }],
+] as const)
+  t.test(`a workflow shows only the code of a deleted member's error${when}`, async (t) => {
+    const { sim, call, report, remove } = await open(options);
+    await call('submitWorkflow', { body: { id: 'flow', tasks: [{ id: 'a', run: secretRun }] } });
+    const errors = [{ name: 'Error', message: 'secret', code: 'noMailbox' }];
+    const result = { ...NOTHING, error: 'secret', output: 'secret', errors, nonRetryable: true };
+    await report('flow:a', 'failed', { result });
+    await remove('flow:a');
+
+    const { tasks } = await call('listWorkflowTasks', { params: { id: 'flow' }, query: {} });
+    t.match(tasks, [{ state: 'failed', error: 'noMailbox: the error was deleted with its task' }]);
+
+    const { state, finished: lookup } = sim.leader.replica;
+    const stored = JSON.stringify(findRemains({ state, lookup }, taskId('flow:a')));
+    t.equal(stored.includes('"secret"'), when !== '');
+  });
+
+for (const goneId of ['kids:0', 'kids'])
+  t.test(`a parent gets an error for its children if ${goneId} is gone`, async (t) => {
+    // Before the upgrade is finished, an interrupted delete does not forbid the retry.
+    const { sim, call, append, report, getStatus } = await openStory({ version: VERSION_11 });
+    await call('submitTask', { body: { id: 'parent', run } });
+    await append('parent', startChildren('parent', 'kids', job(':0'), job(':1')));
+    for (const id of ['kids:0', 'kids:1']) await report(id, 'succeeded');
+    await report('parent', 'failed');
+
+    const seqs = [getStatus(goneId).finishedSeq];
+    const command = { type: 'purge', upTo: 0, seqs, rootId: taskId('parent') } as const;
+    await sim.wait(sim.leader.replica.propose([command], 0));
+    await call('retryTask', { params: { id: 'parent' } });
+    await report('parent', 'running');
+
+    const attempt = { task: 'parent', epoch: getStatus('parent').epoch };
+    for (const query of [{ children: 'kids' }, { failedChildren: 0 }])
+      await t.rejects(
+        call('listResults', { params: { id: 'n' }, query: { ...attempt, ...query } }),
+        {
+          code: 'dependencyNotFound',
+          message: new RegExp(`because ${goneId} was deleted`),
+        },
+      );
+  });
+
+t.test('a delete names an old child that it cannot trace', async (t) => {
+  const { call, remove, listExisting } = await openWithGap(['kids'], DURING_UPGRADE);
+  await t.rejects(remove(), { code: 'descendantsUnknown', message: /quorate delete kids:0$/ });
+  t.same(listExisting(), FAMILY.slice(2));
+
+  await call('deleteTask', { params: { id: 'kids:0' } });
+  t.same(listExisting(), []);
+});
+
+t.test(
+  'a delete finds a descendant below 8 removed generations, and names a deeper one',
+  async (t) => {
+    for (const depth of [9, 10]) {
+      const { sim, call, append, report, find, getStatus } = await openStory(
+        { managers: 1 },
+        { slots: 16 },
+      );
+      const line = ['root', ...times(depth, (index) => `w${index}:0`)];
+      await call('submitTask', { body: { id: 'root', run } });
+      for (let index = 0; index < depth; index++)
+        await append(line[index] as string, children(line[index] as string, `w${index}`));
+      for (const id of line.toReversed()) await report(id, 'succeeded');
+
+      // Everything between the root and the deepest child expires.
+      const deepest = line.at(-1) as string;
+      const seqs = times(2 * depth - 1, (index) => getStatus(deepest).finishedSeq + 1 + index);
+      await sim.wait(sim.leader.replica.propose([{ type: 'purge', upTo: 0, seqs }], 0));
+
+      const deleted = call('deleteTask', { params: { id: 'root' } });
+      if (depth === 9) t.match([await deleted, find(deepest)], [{ descendants: 1 }, null]);
+      else await t.rejects(deleted, { code: 'descendantsUnknown', message: /delete w9:0$/ });
+    }
+  },
+);

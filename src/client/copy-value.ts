@@ -6,8 +6,15 @@
 import { EventEmitter } from 'node:events';
 import { types } from 'node:util';
 import { MAX_JSON_DEPTH } from '../model/task.ts';
-import { getTag, isInstance } from '../model/util/class-members.ts';
-import { findLostPrivateField } from './tasks/check-input.ts';
+import {
+  defineHidden,
+  getTag,
+  hasToJson,
+  isInstance,
+  listClassMembers,
+  listPrototypes,
+} from '../model/util/class-members.ts';
+import { findLostGetter, findLostPrivateField } from './tasks/check-input.ts';
 
 /** A deeper value will be refused, and copying all of it could overflow the stack. */
 const MAX_DEPTH = 2 * MAX_JSON_DEPTH;
@@ -87,8 +94,38 @@ function createShell(part: object): object | null {
 
   // An instance without any field keeps its state elsewhere, such as in a WeakMap.
   const isData = getTag(part) === 'Object' && Reflect.ownKeys(part).length > 0;
-  return isData && !(part instanceof EventEmitter) ? {} : null;
+  if (!isData || part instanceof EventEmitter) return null;
+  return usesPrivateMembers(part) ? createDelegate(part) : {};
 }
+
+/**
+ * Only the original can run a method that calls a private method, so the copy passes its calls on.
+ * With a getter or `toJSON`, the instance is no valid input, and its fields need no copy.
+ */
+function createDelegate(part: object): object | null {
+  if (hasToJson(part) || findLostGetter(part) !== undefined) return null;
+
+  const delegate = {};
+  for (const name of listClassMembers(part, 'all')) {
+    const method: unknown = Reflect.get(part, name);
+    if (typeof method === 'function' && name !== 'constructor')
+      defineHidden(delegate, name, method.bind(part));
+  }
+  return delegate;
+}
+
+/** Also matches the helpers into which TypeScript, esbuild and Babel compile private members. */
+const PRIVATE_MEMBER = /\bthis\.#|private\w*\(this\b/i;
+const usesPrivateMembersByPrototype = new WeakMap<object, boolean>();
+
+const usesPrivateMembers = (part: object): boolean =>
+  usesPrivateMembersByPrototype.getOrInsertComputed(Object.getPrototypeOf(part), () =>
+    listPrototypes(part).some(
+      ({ constructor: ownClass }) =>
+        typeof ownClass === 'function' &&
+        PRIVATE_MEMBER.test(Function.prototype.toString.call(ownClass)),
+    ),
+  );
 
 const isUrl = (part: object): boolean =>
   part.constructor === URL || part.constructor === URLSearchParams;

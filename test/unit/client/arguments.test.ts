@@ -368,6 +368,24 @@ t.test(
   },
 );
 
+t.test('an instance with a private method is copied, and its methods still work', async (t) => {
+  class Mail {
+    to = 'ann';
+    #sign(): string {
+      return 'us';
+    }
+    getSender(): string {
+      return this.#sign();
+    }
+  }
+  const mail = new Mail();
+  const copy = copyValue(mail);
+  mail.to = 'bob';
+
+  t.ok(copy instanceof Mail);
+  t.same([JSON.stringify(copy), copy.getSender()], ['{"to":"ann"}', 'us']);
+});
+
 t.test('a copy has its own containers, and shares what cannot be copied', async (t) => {
   class Money {
     readonly currency = 'EUR';

@@ -395,7 +395,7 @@ t.test('instanceof is right, or fails the task until the class is declared', asy
     await client.retry('main');
     t.same([await outcomeAfter('1m'), log], ['declined', []]);
   }
-  t.notOk(Object.hasOwn(Error, Symbol.hasInstance));
+  t.same([new Declined() instanceof Error, new Error() instanceof Declined], [true, false]);
 });
 
 t.test("instanceof guards a child's error, and is harmless after the run", async (t) => {

@@ -10,7 +10,19 @@ class Approved extends Verdict {}
 class Declined extends Verdict {
   reason = 'expired';
 }
-class Row {
+class Money {
+  toJSON() {
+    return '5 EUR';
+  }
+}
+class Price {
+  static from = (value: unknown) => (value instanceof Price ? 'same' : 'converted');
+  toJSON() {
+    return '5';
+  }
+}
+class Model {}
+class Row extends Model {
   toJSON() {
     return { id: 1 };
   }
@@ -30,6 +42,25 @@ const FAILING: Record<string, [Handler, RegExp]> = {
     },
     /instanceof Verdict/,
   ],
+  'instanceof the own class of a row': [
+    async (_, { step }) => (await step('load', () => new Row())) instanceof Row,
+    /instanceof Row/,
+  ],
+  'instanceof a class whose JSON is a string, after another step': [
+    async (_, { step }) => {
+      const prices = await step('load', () => [new Money(), new Money()]);
+      return (await step('pick', () => prices[1])) instanceof Money;
+    },
+    /instanceof Money/,
+  ],
+  'instanceof the class of an error that only another worker has seen': [
+    async (_, { step }) => {
+      const thrown = new (class Unseen extends Error {})();
+      const error = await step('pay', raise(thrown), ONCE).catch((copy) => copy);
+      return error instanceof class Unseen extends Error {};
+    },
+    /errors: \[Unseen\]/,
+  ],
   'a named property of a long array': [
     async (_, { step }) => Reflect.get(await step('parse', createRows), 'columns'),
     /reads value.columns of step 'parse'/,
@@ -43,7 +74,7 @@ for (const [use, [main, message]] of Object.entries(FAILING))
     t.match((await client.getTask('main')).result?.error, message);
   });
 
-t.test('other classes, originals and the rows of an ORM can be tested', async (t) => {
+t.test('other classes, originals and the base class of a row can be tested', async (t) => {
   const { log, submit, outcomeAfter } = await start(t);
   await submit(async (_, { step }) => {
     const { declined, row } = await step('pay', () => ({
@@ -51,12 +82,12 @@ t.test('other classes, originals and the rows of an ORM can be tested', async (t
       declined: new Declined(),
       row: new Row(),
     }));
-    log.push(declined instanceof Approved, new Declined() instanceof Verdict, row instanceof Row);
-    log.push(declined);
+    log.push(declined instanceof Approved, new Declined() instanceof Verdict, row instanceof Model);
+    log.push(declined, Price.from(await step('price', () => new Price())));
   });
 
   await outcomeAfter('1m');
-  t.same(log, [false, true, false, { reason: 'expired' }]);
+  t.same(log, [false, true, false, { reason: 'expired' }, 'converted']);
 });
 
 t.test('a RegExp keeps its position, and a query keeps its symbol keys', async (t) => {

@@ -7,7 +7,11 @@
  * in place of that wrong answer. The hook never answers true, although this process knows the class.
  * A replay on another worker might not know the class, and would then take the other branch.
  *
- * The same applies to an instance in the value of a step (stored-values.ts).
+ * A worker that only replays the step has never seen the class. So `Error` gets the hook too, as soon
+ * as the copy of an error has lost a class, and all its subclasses inherit the hook.
+ *
+ * An instance in the value of a step (stored-values.ts) is guarded only on a worker that has seen its
+ * class. Such a class inherits its test from `Function.prototype`, where nobody can replace it.
  */
 import { listPrototypes } from '../../../../model/util/class-members.ts';
 
@@ -23,6 +27,7 @@ const hookedClasses = new WeakSet<object>();
 
 export function watchCopy(copy: object, watch: Copy): void {
   copies.set(copy, watch);
+  if (watch.lostClasses.length > 0 && copy instanceof Error) hookOnce(Error);
 }
 
 /** A step may throw or return the copy of an earlier step's error, which stands for these classes. */
@@ -31,11 +36,12 @@ export const listLostClasses = (error: object): readonly string[] =>
 
 /** Hooks the classes of a thrown object, except for those of JavaScript itself, such as `Error`. */
 export function hookClasses(thrown: object): void {
-  for (const { constructor: thrownClass } of listPrototypes(thrown)) {
-    if (typeof thrownClass !== 'function' || hookedClasses.has(thrownClass)) continue;
-    hookedClasses.add(thrownClass);
-    if (!isBuiltIn(thrownClass)) hook(thrownClass as unknown as Class);
-  }
+  for (const prototype of listPrototypes(thrown)) hookClass(prototype.constructor);
+}
+
+export function hookClass(ownClass: unknown): void {
+  if (typeof ownClass !== 'function' || hookedClasses.has(ownClass)) return;
+  if (!isBuiltIn(ownClass)) hookOnce(ownClass);
 }
 
 interface Class {
@@ -47,7 +53,10 @@ interface Class {
 const isBuiltIn = (thrownClass: object): boolean =>
   Function.prototype.toString.call(thrownClass).endsWith('{ [native code] }');
 
-function hook(thrownClass: Class): void {
+function hookOnce(thrownClass: Class): void {
+  if (hookedClasses.has(thrownClass)) return;
+  hookedClasses.add(thrownClass);
+
   const test = thrownClass[Symbol.hasInstance];
   // Subclasses inherit the hook, so `this` is the class on the right of `instanceof`.
   function hasInstance(this: Class, value: unknown): boolean {

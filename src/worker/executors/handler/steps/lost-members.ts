@@ -72,8 +72,14 @@ export function describeScalarShape(step: string, instance: object): Shape {
     ...shape,
     getters: [...getters, ...fields].filter(isPublic),
     methods: [...methods, ...serializers],
+    ...(isInstance(instance) && !testsInstances(instance.constructor) && { isClassGuarded: true }),
   };
 }
+
+/** A class that uses `instanceof` itself must get its answer, as in `new Decimal(copy)`. */
+const testsInstances = (ownClass: unknown): boolean =>
+  typeof ownClass !== 'function' ||
+  Function.prototype.toString.call(ownClass).includes('instanceof');
 
 /** What a subclass of a built-in class, such as a Map with a `getOrCreate`, adds to its base. */
 export function listSubclassMembers(value: object, baseName: string): string[] {

@@ -38,6 +38,8 @@ export interface Shape extends Origin {
   readonly hasToJson: boolean;
   /** The `Symbol.toStringTag` of an object such as a Response. */
   readonly tag?: string;
+  /** Only for a scalar: `instanceof` with its own class must fail (error-classes.ts). */
+  readonly isClassGuarded?: true;
 }
 
 export type Part =
@@ -175,6 +177,10 @@ function createInstanceRestorer(shape: Shape, options: RestoreOptions): Restorer
 
     const scalarForm = types.isDate(instance) ? 'time' : 'scalar';
     const form = scalar === undefined ? 'fields' : scalarForm;
+    // Libraries of dates test a value for their own class first, and then accept a `Date`.
+    if (form === 'scalar' && shape.isClassGuarded)
+      watchCopy(instance, { lostClasses: [shape.className], onTested: options.onClassTested });
+
     const prototype = getOrCreate(prototypes, form, () => {
       const markers = createMarkers(shape, options);
       return form === 'fields' ? markers : createScalarPrototype(markers, form);

@@ -22,7 +22,7 @@ import { isError } from '../../describe-thrown.ts';
 import { codedError } from '../../errors.ts';
 import type { SecretMask } from '../../secret-mask.ts';
 import { describeLostPart, isCollection, isThenable, toLossError } from '../json-loss.ts';
-import { hookClasses, listLostClasses } from './error-classes.ts';
+import { hookClass, hookClasses, listLostClasses } from './error-classes.ts';
 import {
   describeScalarShape,
   describeShape,
@@ -145,8 +145,9 @@ export class ValueSplitter {
   }
 
   protected copyObject(object: object): unknown {
-    this.#addClasses(listLostClasses(object));
     const restored = instances.get(object);
+    // The shape of a scalar says whether its class is guarded.
+    if (restored?.scalar === undefined) this.#addClasses(listLostClasses(object));
     if (restored !== undefined) {
       this.#addShape(restored.shape);
       if (restored.scalar === undefined) return this.copyFields(object, object);
@@ -197,15 +198,22 @@ export class ValueSplitter {
 
     if (isInstance(object)) {
       this.#addShapeOf(object, 'fields');
-      // Libraries test their rows and streams with `instanceof`, and go on if the answer is false.
-      if (!hasToJson(object) && !isOpaque(object)) this.#addClasses(this.#watchClasses(object));
+      if (!isOpaque(object)) this.#addClasses(this.#watchClasses(object));
     }
     return this.copyFields(object, object);
   }
 
-  /** Returns the names of the instance's classes, whose `instanceof` will fail for a copy. */
+  /**
+   * Returns the names of the instance's classes, whose `instanceof` will fail for a copy. Libraries
+   * test their rows for a base class, and go on if the answer is false. So an instance with `toJSON`
+   * has only its own class guarded.
+   */
   #watchClasses(instance: object): string[] {
     return getOrCreate(this.#classesByPrototype, Object.getPrototypeOf(instance), () => {
+      if (hasToJson(instance)) {
+        hookClass(instance.constructor);
+        return [getClassName(instance)];
+      }
       hookClasses(instance);
       return listPrototypes(instance).slice(0, -1).map(getClassName);
     });
@@ -222,6 +230,7 @@ export class ValueSplitter {
 
     if (typeof result !== 'object' || result === null) {
       this.addPart({ scalar: describeScalar(object, result ?? null) });
+      hookClass(object.constructor);
       this.#addShapeOf(object, 'scalar');
       return result ?? null;
     }
@@ -229,6 +238,7 @@ export class ValueSplitter {
 
     const json = withOriginals(this.withId(object, result), () => object) as object;
     if (!Array.isArray(json) && isInstance(object)) this.#addShapeOf(object, 'toJson');
+    if (!Array.isArray(object) && isInstance(object)) this.#addClasses(this.#watchClasses(object));
     const ownNames = Array.isArray(object) ? [] : Object.keys(object);
     const hidden = [...ownNames, ...this.listLostGetters(object, json)];
     return this.copyFields(

@@ -431,6 +431,8 @@ export const NO_RESULT = {
 export type AttemptResult<Form = StoredValue> = Readonly<typeof NO_RESULT> & {
   /** The return value as the worker serialized it. Missing if the value is null. */
   readonly payload?: Form;
+  /** Which strings of the value were dates (worker/executors/result-dates.ts). Missing if none. */
+  readonly dateRuns?: string;
   /**
    * When the lines of `output` arrived. The list consists of pairs of numbers, which give the bytes
    * and the milliseconds since the previous pair. It is missing if there is no output, or if no

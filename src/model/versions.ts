@@ -166,6 +166,8 @@ export const RULES = {
   keptUntilReleased: 12,
   /** The work that a batch does by itself is also limited by the size of the tasks that it changes. */
   boundedTaskBytes: 12,
+  /** A result can have `dateRuns`. A rule of a task: its handler gets those dates as dates. */
+  resultDates: 12,
 } as const satisfies Record<string, number>;
 
 export type Rule = keyof typeof RULES;

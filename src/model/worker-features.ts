@@ -8,9 +8,9 @@
 import type { NodeSpec } from './node.ts';
 import { ENGINE_OPTION_NAMES, type EngineOptions, listGrants } from './options/engine.ts';
 import { isSecretId } from './secret.ts';
-import type { ProgramOptions, SharedOptions, Task, WorkflowRun } from './task.ts';
+import type { ProgramOptions, SharedOptions, WorkflowRun } from './task.ts';
 import { isOlderRelease } from './util/compare-releases.ts';
-import { findRelease, OLDEST_PEER_VERSION, RULES, VERSIONS } from './versions.ts';
+import { OLDEST_PEER_VERSION, VERSIONS } from './versions.ts';
 
 const MARK_PREFIX = 'release-';
 const isReleaseMark = (feature: string): boolean => feature.startsWith(MARK_PREFIX);
@@ -30,22 +30,8 @@ export function isWorkerTooOld(features: readonly string[] = []): boolean {
   return release !== undefined && isOlderRelease(release, OLDEST_PEER_VERSION.release);
 }
 
-/**
- * The release that has introduced the rules which the task follows (steps/task-rules.ts), or
- * undefined if any worker can continue the task.
- */
-export function findNeededRelease({
-  status: { history },
-}: Pick<Task, 'status'>): string | undefined {
-  // `apply` checks assignments with this function, so the rule of version 10 stays for old logs.
-  const ofIrreversible = history?.irreversible && RULES.irreversibleSteps;
-  const version = history?.rulesVersion ?? ofIrreversible;
-  return version === undefined ? undefined : findRelease(version, VERSIONS);
-}
-
-/** Whether the worker would misread the task's history, and so might undo steps that must stay. */
-export function needsNewerWorker(task: Pick<Task, 'status'>, { capabilities }: NodeSpec): boolean {
-  const needed = findNeededRelease(task);
+/** Whether this is one of our own workers, and is older than the needed release. */
+export function isOlderWorker({ capabilities }: NodeSpec, needed: string | undefined): boolean {
   if (needed === undefined) return false;
   const release = findWorkerRelease(capabilities?.features);
   return release !== undefined && isOlderRelease(release, needed);

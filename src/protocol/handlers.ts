@@ -16,7 +16,7 @@ export interface DependencyResult<Value = unknown> {
   readonly id: string;
   /** The state of the task. It is an unfinished state if the task is being retried. */
   readonly state: TaskState;
-  /** What its handler returned; null unless it succeeded. */
+  /** What its handler returned, as JSON in which a `Date` stays a `Date`; null unless it succeeded. */
   readonly value: Value;
   /** The exit code of its program or container, or null if there is none. */
   readonly exitCode: number | null;

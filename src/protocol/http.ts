@@ -3,7 +3,7 @@
 import { type Static, type TSchema, Type } from 'typebox';
 import { NODE_ORDERS } from '../model/nodes/sort-order.ts';
 import { PENDING_REASONS } from '../model/queue.ts';
-import { PREVIEW } from '../model/stability.ts';
+import { INTERNAL, PREVIEW } from '../model/stability.ts';
 import { ABORTED_STEPS_CHOICES } from '../model/steps/history.ts';
 import { UNDO_STATES } from '../model/steps/undo.ts';
 import { CONDITIONS } from '../model/tasks/condition.ts';
@@ -532,6 +532,7 @@ const ROWS = {
       epoch: PositiveInteger,
       children: Type.Optional(tasks.CheckpointName),
       failedChildren: Type.Optional(workers.HistoryIndex),
+      dates: Type.Optional(Type.Boolean({ ...INTERNAL, description: 'Asks for `dateRuns`' })),
       cursor: Cursor,
     }),
     response: workflows.ResultsResponseSchema,

@@ -31,6 +31,7 @@
  * Rules: docs/guides/placement.md.
  */
 
+import { isTooOldFor } from '../cluster/queries/nodes/avoidance.ts';
 import { awaitsNewVersion } from '../cluster/queries/services/probation.ts';
 import { getDeadline, isOnLastAttempt } from '../cluster/queries/tasks/last-attempts.ts';
 import type {
@@ -167,10 +168,14 @@ export class Pass {
     const search = this.#search;
     const classQuery = search.getClassQuery(requirements, schedulingClass);
     // A *selective* task avoids some nodes, because it or similar tasks have failed there.
-    const isSelective = search.isSelective(task);
+    const avoidsSome = search.isSelective(task);
+    const best = avoidsSome ? null : search.find(task, classQuery);
+    // PERF: a child avoids outdated workers too, but those are rare.
+    const avoidsBest = best !== null && isTooOldFor(this.#context.state, best.node, task);
+    const isSelective = avoidsSome || avoidsBest;
     const query = isSelective ? search.narrowQuery(task, classQuery) : classQuery;
 
-    const found = isSelective ? search.findPreferred(task, query) : search.find(task, query);
+    const found = isSelective ? search.findPreferred(task, query) : best;
     if (found !== null) {
       this.#place(next, found);
       return;
@@ -192,7 +197,7 @@ export class Pass {
 
     const excludesFreeNodes = isSelective && this.#context.nodes.findBest(classQuery) !== null;
     if (!excludesFreeNodes) this.#parkClass(next, classQuery);
-    else if (hasAttempts(task)) this.#parkRetriedTask(next);
+    else if (hasAttempts(task) || avoidsBest) this.#parkRetriedTask(next);
     else this.#skipFirstAttempts(task, query);
   }
 
@@ -254,7 +259,7 @@ export class Pass {
     }
   }
 
-  /** Handles a retried task that excludes all free nodes, which its class may still use. */
+  /** Handles a retried task or a child that excludes all free nodes, which its class may still use. */
   #parkRetriedTask({ task, requirements }: NextTask): void {
     const { nodes, parkedTasks } = this.#context;
     if (!parkedTasks.has(task)) this.#feed.parked++;

@@ -36,6 +36,7 @@
  * docs/decisions/tasks.md#prefetching.
  */
 
+import { isTooOldFor } from '../cluster/queries/nodes/avoidance.ts';
 import { isUnprovenFor } from '../cluster/queries/services/probation.ts';
 import {
   acceptsPrefetched,
@@ -246,7 +247,10 @@ export class Prefetcher {
   /** Returns a test of whether a candidate can prefetch this task. */
   #createCandidateTest(next: NextTask, nowMs: ClusterTime): (candidate: Candidate) => boolean {
     const isKeptForChain = this.#context.chains.createKeepFreeTest(next, nowMs);
-    return (candidate) => this.#hasRoom(candidate, next, nowMs) && !isKeptForChain(candidate.node);
+    return (candidate) =>
+      this.#hasRoom(candidate, next, nowMs) &&
+      !isKeptForChain(candidate.node) &&
+      !isTooOldFor(this.#context.state, candidate.node, next.task);
   }
 
   /**

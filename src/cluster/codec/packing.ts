@@ -226,18 +226,20 @@ export const stateLetter = (state: State): string => LETTERS[state] ?? state;
 export const stateFromLetter = (letter: unknown): State =>
   STATES.get(letter as string) ?? (letter as State);
 
-/** `payload` and `outputTimes` are optional, so the table NO_RESULT does not cover them. */
+/** `payload`, `dateRuns` and `outputTimes` are optional, so the table NO_RESULT does not cover them. */
 export function packResult(result: AttemptResult | null): PackedFields | null {
   if (result === null) return null;
-  const { payload, outputTimes } = result;
+  const { payload, dateRuns, outputTimes } = result;
   const packed = packFields(NO_RESULT, result, payload ? { payload: formatValue(payload) } : 0);
+  if (payload && dateRuns !== undefined) Object.assign(packed, { dateRuns });
   return outputTimes === undefined ? packed : Object.assign(packed || {}, { outputTimes });
 }
 
 export function unpackResult(packed: unknown): AttemptResult {
   if (packed === 0) return NO_RESULT;
-  const { payload, outputTimes } = packed as Partial<AttemptResult<string>>;
+  const { payload, dateRuns, outputTimes } = packed as Partial<AttemptResult<string>>;
   const result: AttemptResult = pickFields(NO_RESULT, packed as Partial<AttemptResult>);
+  if (dateRuns !== undefined) Object.assign(result, { dateRuns });
   if (outputTimes !== undefined) Object.assign(result, { outputTimes });
   return payload === undefined ? result : { ...result, payload: parseValue(payload) };
 }

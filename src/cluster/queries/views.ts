@@ -74,13 +74,17 @@ function runView({ run, input }: FullSpec, readPayload: PayloadReader): Run | Wo
     : { type, name, input: null, payload: readValue(input, readPayload) };
 }
 
-export const resultView = (
+export function resultView(
   result: AttemptResult,
   readPayload: PayloadReader,
-): AttemptResult<SerializedValue> =>
-  result.payload === undefined
-    ? (result as AttemptResult<never>)
-    : { ...result, payload: readValue(result.payload, readPayload) };
+): AttemptResult<SerializedValue> {
+  if (result.payload === undefined) return result as AttemptResult<never>;
+
+  const view = { ...result, payload: readValue(result.payload, readPayload) };
+  // Only handlers get dates. Clients get their text.
+  if (view.dateRuns !== undefined) delete view.dateRuns;
+  return view;
+}
 
 /** VIEW_FIELDS has the fields of a status that a view copies: all but those named here. */
 const {

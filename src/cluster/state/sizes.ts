@@ -331,11 +331,13 @@ function closingResultBytes({
   error,
   errors,
   payload,
+  dateRuns = '',
 }: AttemptResult): number {
   const inlineValue = typeof payload === 'string' ? payload : null;
   return (
     REFERENCE_BYTES +
     errorsBytes(errors) +
+    dateRuns.length +
     valueBytes(outputTimes) +
     valueBytes([output, error, inlineValue])
   );

@@ -230,6 +230,14 @@ export const AttemptSchema = Type.Object({
   errors: ErrorChainSchema,
 });
 
+/** A value of 1 MiB has at most 39,000 dates, each of which takes at most two characters here. */
+export const DateRunsSchema = Type.String({
+  ...INTERNAL,
+  maxLength: 80_000,
+  pattern: '^[0-9,]+$',
+  description: 'Which strings of the value were dates',
+});
+
 export const AttemptResultSchema = Type.Object({
   exitCode: Nullable(Type.Integer({ minimum: -1, maximum: 255 })),
   signal: Nullable(Type.String({ maxLength: 32 })),

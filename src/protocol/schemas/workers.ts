@@ -51,6 +51,7 @@ import { InstanceStatusSchema } from './services.ts';
 import {
   AttemptResultSchema,
   CheckpointName,
+  DateRunsSchema,
   ProgressSchema,
   type TaskRequest,
   TaskRequestSchema,
@@ -185,7 +186,9 @@ export const RegistrationSchema = Type.Object({
 });
 
 /** The result of an attempt in a report. A missing field is null, empty or false. */
-export const ReportedResultSchema = Type.Partial(AttemptResultSchema);
+export const ReportedResultSchema = Type.Partial(
+  Type.Object({ ...AttemptResultSchema.properties, dateRuns: DateRunsSchema }),
+);
 
 const NOT_FOR_CHILDREN = ['id', 'dependsOn', 'array', 'failFast'] as const;
 export type ChildRequest = Omit<TaskRequest, (typeof NOT_FOR_CHILDREN)[number]>;

@@ -9,6 +9,7 @@ import { Closed, Id, Labels, Nullable } from './common.ts';
 import { PAYLOAD_FIELDS } from './run.ts';
 import {
   CallerId,
+  DateRunsSchema,
   DependencyViewSchema,
   DependsOn,
   ErrorChainSchema,
@@ -261,6 +262,7 @@ export const DependencyResultSchema = Type.Object({
   state: Nullable(TaskStateSchema),
   value: Type.Unknown(),
   ...PAYLOAD_FIELDS,
+  dateRuns: Type.Optional(DateRunsSchema),
   exitCode: Nullable(Type.Integer()),
   output: Type.String(),
   error: Nullable(Type.String()),

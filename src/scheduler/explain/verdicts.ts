@@ -9,10 +9,10 @@ import {
   findRolloutExclusion,
   type RolloutExclusion,
 } from '../../cluster/queries/services/probation.ts';
+import { findNeededRelease, needsNewerWorker } from '../../cluster/queries/steps/needed-release.ts';
 import type { Requirements } from '../../cluster/state/entries.ts';
 import { listMissingFiles } from '../../cluster/state/nodes/placement.ts';
 import type { ClusterState, NodeEntry, TaskEntry } from '../../cluster/state/state.ts';
-import { findNeededRelease, needsNewerWorker } from '../../model/worker-features.ts';
 import { listReservedAgainst } from '../capacity/reserved-capacity.ts';
 import type { ExplainContext } from './context.ts';
 import {
@@ -69,9 +69,9 @@ const ROLLOUT_DETAILS: Record<RolloutExclusion['cause'], string> = {
     'its version is on probation and has failed a task of this handler, so it gets one task at a time, with a pause after each failure',
 };
 
-const describeOutdated = (task: TaskEntry): Reason => ({
+const describeOutdated = (state: ClusterState, task: TaskEntry): Reason => ({
   code: 'workerOutdated',
-  detail: `the task's steps or checkpoints need a worker of ${findNeededRelease(task)} or later: upgrade that worker`,
+  detail: `the steps or checkpoints of the task or its parent need a worker of ${findNeededRelease(state, task)} or later: upgrade that worker`,
 });
 
 /** Returns a verdict for every node, beginning with the nodes that have the fewest obstacles. */
@@ -106,7 +106,7 @@ function judge(
   if (obstacle !== null) reasons.push(obstacle);
 
   const exclusion = findRolloutExclusion(state, task, node);
-  if (needsNewerWorker(task, node)) reasons.push(describeOutdated(task));
+  if (needsNewerWorker(state, task, node)) reasons.push(describeOutdated(state, task));
   else if (exclusion !== null)
     reasons.push({ code: 'rolloutInProgress', detail: ROLLOUT_DETAILS[exclusion.cause] });
   else if (keepsLastAttempt(state, task, node)) reasons.push(KEEPS_LAST_ATTEMPT);

@@ -327,10 +327,11 @@ export function withOutput(outcome: ExecutionOutcome, output: AttemptOutput): Ex
   };
 }
 
-/** The default of each field that a report can have. NO_RESULT lacks the two optional fields. */
+/** The default of each field that a report can have. NO_RESULT lacks the optional fields. */
 const REPORTED_FIELDS = {
   ...NO_RESULT,
   payload: undefined as never,
+  dateRuns: undefined as never,
   outputTimes: undefined as never,
 };
 

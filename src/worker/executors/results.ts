@@ -13,16 +13,28 @@ import { type Decoder, decodeToJson, decodeToValues } from '../../shared/payload
 import { readProperty } from './describe-thrown.ts';
 import { codedError } from './errors.ts';
 import type { ExecutorHooks, ResultReader } from './executor.ts';
+import { restoreDates } from './result-dates.ts';
 import { VALUE_FILE } from './value-file.ts';
 
 /** The name of the file in which a program or container gets the results of its dependencies. */
 export const RESULTS_FILE = 'quorate-results.ndjson';
 
+/** Gives the results of a page the values that a JavaScript handler gets. */
+export function decodeResults(page: ResultsPage, decode?: Decoder): void {
+  decodeToValues(page, decode);
+  for (const result of page.results) {
+    if (result.dateRuns === undefined) continue;
+    if (result.payloadError === undefined)
+      result.value = restoreDates(result.value, result.dateRuns);
+    delete result.dateRuns;
+  }
+}
+
 export async function* streamResults<Value>(
   read: ResultReader | undefined,
   decode?: Decoder,
 ): AsyncGenerator<DependencyResult<Value>, void, undefined> {
-  for await (const page of readPages(read, (encoded) => decodeToValues(encoded, decode)))
+  for await (const page of readPages(read, (encoded) => decodeResults(encoded, decode)))
     yield* page as DependencyResult<Value>[];
 }
 
@@ -31,7 +43,7 @@ export async function collectResults<Value>(
   decode?: Decoder,
 ): Promise<DependencyResult<Value>[]> {
   const results: DependencyResult<Value>[] = [];
-  for await (const page of readPages(read, (encoded) => decodeToValues(encoded, decode)))
+  for await (const page of readPages(read, (encoded) => decodeResults(encoded, decode)))
     results.push(...(page as DependencyResult<Value>[]));
   return results;
 }
@@ -144,7 +156,10 @@ function toVariables(
   ]);
 }
 
-export async function* readPages(read: ResultReader | undefined, decode?: (page: unknown) => void) {
+export async function* readPages(
+  read: ResultReader | undefined,
+  decode?: (page: ResultsPage) => void,
+) {
   let page = await read?.(null);
   while (page !== undefined) {
     decode?.(page);

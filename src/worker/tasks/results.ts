@@ -1,5 +1,6 @@
 import type { HistoryPage } from '../../model/steps/history.ts';
 import { QuorateError } from '../../protocol/errors.ts';
+import { hasTaskRule } from '../../model/steps/task-rules.ts';
 import type { Assignment } from '../../protocol/schemas/workers.ts';
 import type { ResultsPage } from '../../protocol/schemas/workflows.ts';
 import { callLeader, type LeaderAccess } from '../connection/call-leader.ts';
@@ -8,15 +9,18 @@ import { codedError } from '../executors/errors.ts';
 /** Fetches a page of the results of dependencies or children. A deleted child is `resultPurged`. */
 export async function fetchResults(
   source: LeaderAccess,
-  { taskId, epoch }: Assignment,
+  assignment: Assignment,
   cursor: string | null,
   signal: AbortSignal,
   children?: { readonly children: string } | { readonly failedChildren: number },
 ): Promise<ResultsPage> {
+  const { taskId, epoch, run } = assignment;
+  const wantsDates = run.type === 'handler' && hasTaskRule(assignment, 'resultDates');
   const query = {
     task: taskId,
     epoch,
     ...children,
+    ...(wantsDates && { dates: true }),
     ...(cursor === null ? null : { cursor }),
   };
   try {

@@ -52,6 +52,7 @@ export const RULES_OUTSIDE_APPLY: Partial<Record<Rule, string>> = {
   // This rule changes how a task is written, and not what the state is.
   sharedErrors: 'test/unit/cluster/codec/task-record.test.ts',
   queueControlGrants: 'test/integration/manager/access/queue-control.test.ts',
+  resultDates: 'test/integration/sdk/steps/result-dates.test.ts',
   zstdPayloads: 'test/integration/manager/api/zstd.test.ts',
 };
 

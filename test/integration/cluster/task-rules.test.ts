@@ -106,6 +106,32 @@ t.test('only a task with the new rules waits for a new worker', async (t) => {
   t.same(cluster.place(), { a: 'other' });
 });
 
+t.test('the child of a task with the newest rules waits for a new worker', async (t) => {
+  for (const [rulesVersion, placed] of [
+    [11, { 'w:0': 'other' }],
+    [NEWEST, {}],
+  ] as const) {
+    const cluster = begin([children('a', 'w')], { rulesVersion });
+    const register = (release: string) =>
+      cluster.register('other', {
+        capacity: { slots: 4 },
+        capabilities: { programs: false, handlers: ['work'], features: [`release-${release}`] },
+      });
+    const ending = item('a', cluster.task('a').status.epoch, 'released');
+    cluster.accepts(cluster.reportOf({ ...ending, suspend: { length: 1 } }));
+    cluster.accepts(cluster.lossOf());
+
+    register('0.14.0');
+    t.same(cluster.accepts(submit('c')).place(), { ...placed, c: 'other' });
+    if (rulesVersion === 11) continue;
+
+    t.match(JSON.stringify(explain(cluster.state, cluster.task('w:0'))), /workerOutdated/);
+    cluster.end('c', 'succeeded');
+    register('0.15.0');
+    t.same(cluster.place(), { 'w:0': 'other' });
+  }
+});
+
 t.test('an invalid result starts no undoing, but only under the new rules', async (t) => {
   const fail = (cluster: RetryStory, worker: object) => {
     cluster.start('a').write('a', [{ kind: 'undoable', name: 'charge' }], worker);

@@ -18,7 +18,6 @@ import {
   type Task,
   type TaskSpec,
 } from '../../../model/task.ts';
-import { needsNewerWorker } from '../../../model/worker-features.ts';
 import type { Requirements } from '../../state/entries.ts';
 import {
   type Candidates,
@@ -35,6 +34,7 @@ import { requirementsKey } from '../../state/queues/waiting-tasks.ts';
 import type { ClusterState, NodeEntry } from '../../state/state.ts';
 import { findRolloutExclusion } from '../services/probation.ts';
 import { getInstanceLoad } from '../services/services.ts';
+import { needsNewerWorker } from '../steps/needed-release.ts';
 import { getLastAttemptHold } from '../tasks/last-attempts.ts';
 
 /** Penalties of a node, as bits. Each is larger than the sum of those before it. */
@@ -57,8 +57,8 @@ type AnyTask = Task | TaskSpec | Requirements;
 const isClosedByRollout = (state: ClusterState, task: AnyTask, node: NodeEntry): boolean =>
   node.instance != null && 'status' in task && findRolloutExclusion(state, task, node) !== null;
 
-const isTooOldFor = (node: NodeEntry, task: AnyTask): boolean =>
-  'status' in task && needsNewerWorker(task, node);
+export const isTooOldFor = (state: ClusterState, node: NodeEntry, task: AnyTask): boolean =>
+  'status' in task && needsNewerWorker(state, task, node);
 
 /** Whether the task has failed on this node, and so uses it only if no other node is free. */
 export const avoidsNode = (task: Task, node: NodeEntry): boolean =>
@@ -67,7 +67,7 @@ export const avoidsNode = (task: Task, node: NodeEntry): boolean =>
 /** Whether the task waits for a better node, even if this one is free. */
 export function excludesNode(state: ClusterState, task: TaskSpec, node: NodeEntry): boolean {
   if (isClosedByRollout(state, task, node)) return true;
-  if (isTooOldFor(node, task)) return true;
+  if (isTooOldFor(state, node, task)) return true;
   const penalty = getPenalty(task, node);
   if (penalty === 0) return false;
 
@@ -205,9 +205,9 @@ const hasNodeBelow = (state: ClusterState, task: AnyTask, penalty: number): bool
   );
 
 /** Whether the task fits once the node's jobs have ended. Its instances stay. */
-export const couldRun = ({ services }: ClusterState, node: NodeEntry, task: AnyTask): boolean =>
-  !isTooOldFor(node, task) &&
-  canPlace(node, task, services.instances.size > 0 ? getInstanceLoad(node) : NO_LOAD);
+export const couldRun = (state: ClusterState, node: NodeEntry, task: AnyTask): boolean =>
+  !isTooOldFor(state, node, task) &&
+  canPlace(node, task, state.services.instances.size > 0 ? getInstanceLoad(node) : NO_LOAD);
 
 const withResources = ({ run, options }: Requirements, resources: Resources): Requirements => ({
   run,

@@ -39,10 +39,10 @@ import { type Attempt, handlerOf, type Task, type TaskSpec } from '../../../mode
 import { isFailure } from '../../../model/tasks/attempts.ts';
 import type { ClusterTime } from '../../../model/time.ts';
 import { hasRule } from '../../../model/versions.ts';
-import { needsNewerWorker } from '../../../model/worker-features.ts';
 import { canEverFit } from '../../state/nodes/placement.ts';
 import type { ClusterState, NodeEntry } from '../../state/state.ts';
 import { hashString } from '../../state/util/id-hash.ts';
+import { needsNewerWorker } from '../steps/needed-release.ts';
 import { findInstanceOf, listServiceWorkers, listWorkersOf } from './instance-workers.ts';
 import { observe } from './services.ts';
 import { isOnStandby } from './standby-workers.ts';
@@ -97,17 +97,17 @@ const wasRejectedBy = ({ status }: PlannedTask, node: NodeEntry): boolean =>
   status.rejections.some(({ variant }) => variant === variantOf(node));
 
 /** Whether the worker could run the task, now or when a slot becomes free. null means any task. */
-const couldRun = (node: NodeEntry, task: PlannedTask | null): boolean =>
+const couldRun = (state: ClusterState, node: NodeEntry, task: PlannedTask | null): boolean =>
   !node.stopping &&
   (task === null ||
-    (canEverFit(node, task) && !wasRejectedBy(task, node) && !needsNewerWorker(task, node)));
+    (canEverFit(node, task) && !wasRejectedBy(task, node) && !needsNewerWorker(state, task, node)));
 
 /** Whether an old worker of the service still takes tasks, and could run this task. */
 export function hasOldWorker(state: ClusterState, service: Service, task: PlannedTask | null) {
   for (const instance of state.services.instancesOf(service.id).values()) {
     if (getRole(service, instance.version) !== 'old') continue;
     if (observe(state, instance).state === 'stopping') continue;
-    if (listWorkersOf(state, instance).some((node) => couldRun(node, task))) return true;
+    if (listWorkersOf(state, instance).some((node) => couldRun(state, node, task))) return true;
   }
   return false;
 }

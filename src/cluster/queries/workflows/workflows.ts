@@ -244,12 +244,14 @@ function* resultsOf(
 
 export function resultView(id: TaskId, task: Task | null) {
   const finalResult = task?.status.finishedAt == null ? null : task.status.result;
-  const { value, payload, exitCode, output, error }: AttemptResult = finalResult ?? NO_RESULT;
+  const result: AttemptResult = finalResult ?? NO_RESULT;
+  const { value, payload, dateRuns, exitCode, output, error } = result;
   return {
     id,
     state: task?.status.state ?? null,
     value,
     ...(payload && { payload }),
+    ...(dateRuns && { dateRuns }),
     exitCode,
     output,
     error,

@@ -13,6 +13,7 @@ import {
 import { MAX_JSON_DEPTH } from '../../../model/task.ts';
 import { getTag, hasToJson, isInstance } from '../../../model/util/class-members.ts';
 import { isError, readProperty } from '../describe-thrown.ts';
+import { DateRuns, isTimestamp } from '../result-dates.ts';
 import type { SecretMask } from '../secret-mask.ts';
 import { describeLostPart, isCollection, isThenable, toLossError } from './json-loss.ts';
 import { instances } from './steps/restored-values.ts';
@@ -20,30 +21,55 @@ import { toErrorJson } from './steps/stored-errors.ts';
 
 type Fields = Record<string, unknown>;
 
-/** Returns JSON or bytes. Throws a TypeError that names the part which cannot travel. */
-export function toResultJson(value: unknown, getMask: () => SecretMask): unknown {
-  // PERF: most results need no copy.
-  if (types.isUint8Array(value) || explainNonJson('value', value) === null) return value;
-  if (isCode(value)) return value;
+interface ResultJson {
+  /** JSON or bytes. */
+  readonly json: unknown;
+  readonly dateRuns?: string | undefined;
+}
 
-  const json = new ResultConverter(getMask).convert(value) ?? null;
+/** Throws a TypeError that names the part which cannot travel. */
+export function toResultJson(value: unknown, getMask: () => SecretMask): ResultJson {
+  // PERF: most results need no copy.
+  if (types.isUint8Array(value) || explainNonJson('value', value) === null) return { json: value };
+  if (isCode(value)) return { json: value };
+
+  const converter = new ResultConverter(value, getMask);
+  const json = converter.convertPart(value) ?? null;
   const problem = explainNonJson('value', json);
   if (problem !== null) throw new TypeError(problem);
-  return json;
+  return { json, dateRuns: converter.dateRuns.format() };
 }
 
 class ResultConverter {
+  readonly dateRuns = new DateRuns();
+  readonly #root: unknown;
   readonly #getMask: () => SecretMask;
   /** The keys, and the objects, that lead from the root to the part that is being converted. */
   readonly #path: string[] = [];
   readonly #parents: unknown[] = [];
 
-  constructor(getMask: () => SecretMask) {
+  constructor(root: unknown, getMask: () => SecretMask) {
+    this.#root = root;
     this.#getMask = getMask;
   }
 
+  /** Converts the part at the current path. Call this once for each part, in the order of the JSON. */
+  convertPart(part: unknown): unknown {
+    const json = this.#convert(part);
+    const isRaw = typeof json === 'object' && JSON.isRawJSON(json);
+    const read = isRaw ? JSON.parse(json.rawJSON) : json;
+    if (isTimestamp(read)) this.dateRuns.add(isDateOf(read, part) || this.#hasDateAtPath(read));
+    return json;
+  }
+
+  /** The `toJSON` of a row may have turned the row's date into a string already. */
+  #hasDateAtPath(timestamp: string): boolean {
+    if (!this.#parents.some(hasToJson)) return false;
+    return isDateOf(timestamp, this.#path.reduce<unknown>(readProperty, this.#root));
+  }
+
   /** Returns a part unchanged if there is no conversion for it. */
-  convert(part: unknown): unknown {
+  #convert(part: unknown): unknown {
     // Applications give bigints a `toJSON` in order to send them as strings.
     if (typeof part === 'bigint' && hasToJson(part)) return part.toJSON('');
     if (typeof part !== 'object' || part === null) return part;
@@ -62,12 +88,12 @@ class ResultConverter {
     const json = part.toJSON(this.#path.at(-1) ?? '');
     const isInnerValue = json !== part && hasToJson(json);
     if (typeof json !== 'object' || json === null) return json;
-    return isInnerValue ? this.convert(json) : this.#copyFields(json, part);
+    return isInnerValue ? this.#convert(json) : this.#copyFields(json, part);
   }
 
   #convertError(error: Error): unknown {
     const json = toErrorJson(error, this.#getMask());
-    if (!isFields(json)) return this.convert(json);
+    if (!isFields(json)) return this.#convert(json);
 
     // The JSON has gaps in place of the members of an AggregateError.
     const [copies, members] = [json['errors'], readProperty(error, 'errors')];
@@ -117,7 +143,7 @@ class ResultConverter {
   #convertField(key: string, field: unknown): unknown {
     if (isCode(field)) return undefined;
     this.#path.push(key);
-    const converted = this.convert(field);
+    const converted = this.convertPart(field);
     this.#path.pop();
     return converted;
   }
@@ -130,6 +156,10 @@ class ResultConverter {
     return new TypeError(`value${this.#formatPath().slice(0, 120)} ${reason}`);
   }
 }
+
+/** A step's copy of an instance, such as a date of dayjs, is a `Date` only for the sake of libraries. */
+const isDateOf = (timestamp: string, part: unknown): boolean =>
+  types.isDate(part) && !instances.has(part) && +part === Date.parse(timestamp);
 
 /** Functions and symbols hold no data, so a result leaves them out. */
 const isCode = (part: unknown): boolean => typeof part === 'function' || typeof part === 'symbol';

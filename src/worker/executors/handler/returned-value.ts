@@ -30,13 +30,15 @@ export function valueToOutcome(
   const invalidResult = (message: string) => toInvalidResult(message, isExact);
 
   let encoded: ReturnType<typeof encodeValue>;
+  let dateRuns: string | undefined;
   try {
-    encoded = isExact
-      ? encodeValue(
-          toResultJson(value, () => new SecretMask(secrets)),
-          { compression },
-        )
-      : encodeLoosely(value);
+    if (isExact) {
+      const converted = toResultJson(value, () => new SecretMask(secrets));
+      encoded = encodeValue(converted.json, { compression });
+      dateRuns = converted.dateRuns;
+    } else {
+      encoded = encodeLoosely(value);
+    }
   } catch (error) {
     return invalidResult(`the handler's result cannot be written as JSON: ${safeString(error)}`);
   }
@@ -54,7 +56,9 @@ export function valueToOutcome(
       `the handler's result is ${encoded.length} ${unit}; at most ${MAX_VALUE_BYTES} are allowed: store it elsewhere and return where`,
     );
   }
-  return createOutcome('succeeded', { payload: encoded }, compressedBytes(encoded));
+
+  const fields = dateRuns === undefined ? { payload: encoded } : { payload: encoded, dateRuns };
+  return createOutcome('succeeded', fields, compressedBytes(encoded) + (dateRuns?.length ?? 0));
 }
 
 /** The failure for a result that cannot be stored. The work is done, so the task is not retried. */

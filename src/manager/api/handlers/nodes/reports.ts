@@ -129,9 +129,10 @@ function toStoredEnded(item: EndedItem, result: AttemptResult): ReportItem {
 const measureText = (text: string | null): number => measureJson(text, 0);
 
 function measureResult(result: AttemptResult): number {
-  const { output, outputBase64, outputTimes, error, errors, payload } = result;
+  const { output, outputBase64, outputTimes, error, errors, payload, dateRuns } = result;
   let bytes = measureText(output) + measureText(outputBase64) + measureText(error);
   bytes += typeof payload === 'string' ? measureText(payload) : recordBytes(payload);
+  if (dateRuns !== undefined) bytes += dateRuns.length;
   if (outputTimes !== undefined) bytes += measureJson(outputTimes, MAX_JSON_DEPTH);
   if (errors.length > 0) bytes += measureJson(errors, MAX_JSON_DEPTH);
   return bytes;
@@ -175,12 +176,15 @@ function withoutValue(reported: ReportedResult): AttemptResult {
 /** Adds the reported payload to the result. A value that came as plain JSON becomes a payload. */
 function withValue(
   result: AttemptResult,
-  { value = null, payload }: ReportedResult,
+  { value = null, payload, dateRuns }: ReportedResult,
   maxValueBytes: number,
 ): AttemptResult {
   if (payload === undefined && value === null) return result;
   const measured = measureValue({ payload, value }, maxValueBytes);
-  if (measured.code === 'ok') return { ...result, payload: toStoredValue(measured.payload) };
+  if (measured.code === 'ok') {
+    const stored = { ...result, payload: toStoredValue(measured.payload) };
+    return dateRuns === undefined ? stored : { ...stored, dateRuns };
+  }
 
   const error = result.error ?? `the value of this result was dropped: it ${measured.reason}`;
   return { ...result, error };

@@ -32,7 +32,7 @@ import {
 import { NODE_SPEC } from '../../../../model/node.ts';
 import { USAGE_INTERVAL_MS } from '../../../../model/nodes/usage.ts';
 import { type AttemptResult, MAX_JSON_DEPTH, NO_RESULT } from '../../../../model/task.ts';
-import { OLDEST_PEER_VERSION } from '../../../../model/versions.ts';
+import { hasRule, OLDEST_PEER_VERSION } from '../../../../model/versions.ts';
 import { toVolumeRef } from '../../../../model/volume.ts';
 import { isWorkerTooOld } from '../../../../model/worker-features.ts';
 import { QuorateError } from '../../../../protocol/errors.ts';
@@ -98,7 +98,11 @@ export function workerHandlers(options: HandlersOptions) {
   /** Resets the fields that managers of the previous release could not read during an upgrade. */
   const allowedResult = (reported: AttemptResult): AttemptResult => {
     const { state } = replica;
-    const result = dropGatedZstd(state, reported);
+    let result = dropGatedZstd(state, reported);
+    if (result.dateRuns !== undefined && !hasRule(state, 'resultDates')) {
+      const { dateRuns: _, ...withoutDates } = result;
+      result = withoutDates;
+    }
     return resetGatedFields(NO_RESULT, result, versions.results, state.version.number);
   };
 

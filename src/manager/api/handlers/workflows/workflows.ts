@@ -241,10 +241,14 @@ export function workflowHandlers(options: HandlersOptions) {
         clock,
         results,
         MAX_RESULTS,
-        ({ result: { payload, ...result } }) =>
+        ({ result: { payload, dateRuns, ...result } }) =>
           payload === undefined
             ? result
-            : { ...result, payload: readValue(payload, replica.readPayload) },
+            : {
+                ...result,
+                payload: readValue(payload, replica.readPayload),
+                ...(query.dates && dateRuns && { dateRuns }),
+              },
       );
       return { results: views, cursor: next?.position.join('.') ?? null };
     },

@@ -233,7 +233,11 @@ class ProcessAttempt implements RunningAttempt, CallMember {
 
     // This throws if a result has been purged, and otherwise decodes the page in place.
     decodeToValues(requireKept(page), getProcessDecoder(this.assignment));
-    const results = page.results.map(({ value, ...rest }) => ({ ...rest, ...packValue(value) }));
+    // Other languages get the text of a date.
+    const results = page.results.map(({ value, dateRuns: _, ...rest }) => ({
+      ...rest,
+      ...packValue(value),
+    }));
     return { results, cursor: page.cursor };
   }
 

@@ -1,10 +1,9 @@
 /** Reads the results of children and dependencies for one run of a handler. */
 import type { DependencyResult, StartedChild } from '../../../../protocol/handlers.ts';
-import { decodeToValues } from '../../../../shared/payload.ts';
 import { NonRetryableError } from '../../errors.ts';
 import type { ResultReader } from '../../executor.ts';
 import { ResultBudget } from '../../result-budget.ts';
-import { collectResults, readPages, streamResults } from '../../results.ts';
+import { collectResults, decodeResults, readPages, streamResults } from '../../results.ts';
 import type { Call, StepsHost } from './calls.ts';
 
 export class RunResults {
@@ -46,9 +45,7 @@ export class RunResults {
     const read = this.#toReader(name);
     const pages = omitsResults
       ? readPages(read)
-      : readPages(this.#budget.limit(name, read), (page) =>
-          decodeToValues(page, this.#host.decode),
-        );
+      : readPages(this.#budget.limit(name, read), (page) => decodeResults(page, this.#host.decode));
 
     const started: StartedChild[] = [];
     let index = 0;

@@ -79,6 +79,7 @@ export const ALERT_KINDS = {
   taskStuck: { level: 'warn', subject: 'task', isSent: false, next: 'tasks SUBJECT' },
   tasksFailed: { level: 'warn', subject: null, isSent: false, next: 'failures' },
   undoOutstanding: { level: 'bad', subject: 'queue', isSent: true, next: 'tasks --undo outstanding --queue SUBJECT' },
+  stepMismatch: { level: 'bad', subject: 'queue', isSent: true, next: 'tasks --state pending --queue SUBJECT' },
   workflowFailed: { level: 'bad', subject: 'workflow', isSent: true, next: 'workflows SUBJECT' },
   scheduleFailing: { level: 'bad', subject: 'schedule', isSent: true, next: 'schedules SUBJECT' },
   serviceDegraded: { level: 'bad', subject: 'service', isSent: true, next: 'services SUBJECT' },

@@ -168,6 +168,8 @@ export const RULES = {
   boundedTaskBytes: 12,
   /** A result can have `dateRuns`. A rule of a task: its handler gets those dates as dates. */
   resultDates: 12,
+  /** A rule of a task: a new step in the place of a finished step postpones the task. */
+  renamedSteps: 12,
 } as const satisfies Record<string, number>;
 
 export type Rule = keyof typeof RULES;

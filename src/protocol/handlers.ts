@@ -87,6 +87,13 @@ export interface StepOptions<Value = unknown> {
    */
   readonly irreversible?: boolean;
   /**
+   * Says that a deploy has inserted this step before steps that tasks have finished. Without this
+   * option, the step could be a finished step with a new name, so those tasks wait for a deploy with
+   * the alert `stepMismatch`. Remove the option when the older tasks have ended, because it would
+   * also let the step run again after a rename.
+   */
+  readonly added?: boolean;
+  /**
    * How many tries may fail or time out before the handler gets the error. With 1, a try that was
    * interrupted is not repeated either, and the step throws an error with the code
    * `stepInterrupted`.

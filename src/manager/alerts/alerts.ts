@@ -37,6 +37,7 @@ import {
 } from './nodes.ts';
 import { computeProxyAlerts } from './proxy.ts';
 import { computeFailingQueueAlerts, computeQueueAlerts, computeUndoAlerts } from './queues.ts';
+import { computeMismatchAlerts } from './renamed-steps.ts';
 import { computeRestorePauseAlerts } from './restore.ts';
 import { computeScheduleAlerts } from './schedules.ts';
 import { findCause } from './service-causes.ts';
@@ -121,6 +122,7 @@ function collectAlerts(sources: AlertSources, options: AlertOptions): DetailedAl
     ...listTrouble(query),
     ...computeBlockAlerts(replica, query),
     ...computeUndoAlerts(query),
+    ...computeMismatchAlerts(query),
     ...computeScheduleAlerts(query),
     ...(isForPerson
       ? computeWorkflowAlerts(replica.finished, query)

@@ -68,6 +68,7 @@ export function toProblemKey(alert: AlertIdentity): string {
   if (code === 'workflowFailed') return `failed workflows in queue ${subject}`;
   // The same applies to an undoing that nobody has completed.
   if (code === 'undoOutstanding') return `outstanding undoing in queue ${subject}`;
+  if (code === 'stepMismatch') return `mismatched steps in queue ${subject}`;
 
   const kind = ALERT_KINDS[code].subject;
   const isOneProblem =

@@ -41,6 +41,7 @@ import { program, serving } from '../../support/services/definitions.ts';
 export const RULES_OUTSIDE_APPLY: Partial<Record<Rule, string>> = {
   // `apply` reads this rule only from a history's `rulesVersion`, which `taskRules` gates.
   exactValues: 'test/integration/cluster/task-rules.test.ts',
+  renamedSteps: 'test/integration/sdk/steps/renamed-steps.test.ts',
   declaredChunks: 'test/integration/sdk/steps/upgrades-and-failovers.test.ts',
   chunkMarks: 'test/integration/sdk/steps/upgrades-and-failovers.test.ts',
   irreversibleUndosFirst: 'test/integration/sdk/steps/upgrades-and-failovers.test.ts',

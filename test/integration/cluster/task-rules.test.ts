@@ -1,6 +1,7 @@
 /** A task keeps the rules under which its history began, and avoids workers that lack them. */
 import { hasUntriedNode } from '../../../src/cluster/queries/nodes/avoidance.ts';
 import { findRulesVersion } from '../../../src/cluster/queries/steps/history.ts';
+import { RENAMED_STEP } from '../../../src/model/steps/renamed-steps.ts';
 import { acceptRulesVersion } from '../../../src/model/steps/task-rules.ts';
 import { getUndoState, INVALID_RESULT } from '../../../src/model/steps/undo.ts';
 import { getNewestVersion, VERSIONS } from '../../../src/model/versions.ts';
@@ -118,7 +119,8 @@ t.test('the child of a task with the newest rules waits for a new worker', async
         capabilities: { programs: false, handlers: ['work'], features: [`release-${release}`] },
       });
     const ending = item('a', cluster.task('a').status.epoch, 'released');
-    cluster.accepts(cluster.reportOf({ ...ending, suspend: { length: 1 } }));
+    const suspension = { ...ending, suspend: { length: 1 } };
+    cluster.accepts(cluster.reportOf(suspension));
     cluster.accepts(cluster.lossOf());
 
     register('0.14.0');
@@ -130,6 +132,22 @@ t.test('the child of a task with the newest rules waits for a new worker', async
     register('0.15.0');
     t.same(cluster.place(), { 'w:0': 'other' });
   }
+});
+
+t.test('a renamed step postpones a task with the new rules, also after a restart', async (t) => {
+  const errors = [{ ...RENAMED_STEP, message: 'renamed' }];
+  const failure = { error: 'stepMismatch', errors, nonRetryable: true };
+  const cluster = begin(STEP, { rulesVersion: NEWEST });
+  const ending = item('a', cluster.task('a').status.epoch, 'failed', failure);
+
+  for (const _repeat of [false, true])
+    t.same(cluster.one(cluster.reportOf(ending), 'reported').verdicts, ['accepted']);
+  t.match(cluster.task('a').status, { state: 'pending', attempt: 0 });
+  t.equal(cluster.restarted.state.histories.mismatched.size, 1);
+
+  const old = begin(STEP, NEW_WORKER);
+  old.report('a', 'failed', failure);
+  t.equal(old.task('a').status.state, 'failed');
 });
 
 t.test('an invalid result starts no undoing, but only under the new rules', async (t) => {

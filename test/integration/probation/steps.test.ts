@@ -152,6 +152,23 @@ const incompatible = (newSleepMs: number) => ({
   },
 });
 
+t.test('a release that renames a finished step is rolled back', async (t) => {
+  const charged: string[] = [];
+  const toHandlers = (name: string) => ({
+    async order(_: unknown, { step, sleep, taskId }: HandlerContext) {
+      await step(name, () => void charged.push(taskId));
+      await sleep('pause', 3000);
+    },
+  });
+  const fleet = await openFleet(t, { v1: toHandlers('charge'), v2: toHandlers('pay') });
+  fleet.addLoad(3, 'order');
+  await fleet.elapse(5000);
+
+  t.equal(await fleet.rollOut('v2'), 'rolledBack');
+  t.match(fleet.service.rollout.failure?.reason, /'pay' is in the place of/);
+  t.equal(new Set(charged).size, charged.length);
+});
+
 t.test('a stepMismatch counts after the handler has passed', async (t) => {
   const fleet = await openFleet(t, incompatible(0));
   fleet.addLoad(3, 'order');

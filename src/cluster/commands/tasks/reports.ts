@@ -17,6 +17,7 @@ import type {
   WriteReceipt,
 } from '../../../model/command.ts';
 import type { NodeId } from '../../../model/ids.ts';
+import { hasRenamedStep } from '../../../model/steps/renamed-steps.ts';
 import type { AttemptOutcome, AttemptResult, Progress, Task } from '../../../model/task.ts';
 import {
   getOpenPreemption,
@@ -35,6 +36,7 @@ import { findFinished } from '../../state/tasks/finished.ts';
 import { recordSuccess } from '../nodes/circuit-breaker.ts';
 import { onInstanceReleased, reportInstance } from '../services/instances.ts';
 import { judgeEndedRun } from '../services/probation.ts';
+import { endMismatchedRun, waitsForRepair } from '../steps/renamed-steps.ts';
 import { resume, suspend } from '../steps/suspend.ts';
 import { writeHistory } from '../steps/write.ts';
 import { applyGenerations } from '../volumes/worker-copies.ts';
@@ -214,6 +216,10 @@ function applyFailure(
     wasStopped,
   };
   const moves = judgeFailure(context, node, task, failure) === 'rejected';
+  if (!moves && waitsForRepair(task, result)) {
+    endMismatchedRun(context, task, result);
+    return;
+  }
 
   const delayMs = postpone && isJob(task.options) ? applyDelay(context, task, postpone) : null;
   const outcome = moves ? 'rejected' : state;
@@ -307,6 +313,8 @@ function checkLateReport(task: Task, nodeId: NodeId, item: ReportItem): ReportVe
     if (attempt.epoch !== item.epoch) continue;
     if (attempt.nodeId !== nodeId) return 'unknown';
     const { outcome } = attempt;
+    if (outcome === 'postponed' && item.state === 'failed' && hasRenamedStep(attempt))
+      return 'accepted';
     const reported = (outcome && REPORTED_AS[outcome]) ?? outcome;
     return reported === item.state ? 'accepted' : 'superseded';
   }

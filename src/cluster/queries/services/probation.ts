@@ -271,7 +271,7 @@ function isLeftToRestoredVersion(state: ClusterState, task: PlannedTask, node: N
   const own = findInstanceOf(state, node);
   if (own === undefined || !isOnStandby(state, own)) return false;
 
-  return listRestoredWorkers(state, own.serviceId).some((other) => couldRun(other, task));
+  return listRestoredWorkers(state, own.serviceId).some((other) => couldRun(state, other, task));
 }
 
 /**

@@ -9,6 +9,7 @@
 
 import type { TaskId } from '../../../model/ids.ts';
 import { FOREVER } from '../../../model/steps/history.ts';
+import { findRenamedStepRun } from '../../../model/steps/renamed-steps.ts';
 import {
   type HistoryHeader,
   isStepRetry,
@@ -71,6 +72,8 @@ export class Histories {
   readonly overdrafts = new Set<TaskEntry>();
   /** For each task with failed steps that wait for a retry, the number of such steps. */
   readonly stepRetries = new Map<TaskId, number>();
+  /** By queue, the tasks that wait for the repair of a renamed step. Only the alert reads this. */
+  readonly mismatched = new Map<string, Set<TaskEntry>>();
   /** PERF: most tasks have one wait, and a Map for it would take 180 bytes. */
   readonly #byTask = new Map<TaskId, Timer | Map<number, Timer>>();
   readonly #byWorkflow = new Map<TaskId, OpenWait>();
@@ -197,7 +200,15 @@ export class Histories {
     this.dirtyDropped.set(id, rest);
   }
 
+  /** Called after the status of a task has changed. */
+  onChanged(task: TaskEntry): void {
+    const { queue } = task.schedulingClass;
+    if (findRenamedStepRun(task) !== null) addTo(this.mismatched, queue, task);
+    else if (this.mismatched.size > 0) deleteFrom(this.mismatched, queue, task);
+  }
+
   onAdded(task: TaskEntry): void {
+    this.onChanged(task);
     const { links } = task.own;
     if (links?.owner === undefined) return;
     addTo(this.children, links.owner, task);

@@ -105,6 +105,7 @@ export function changeTask(
   state.tasks.markDirty(task);
   packBudget?.add(task);
   state.deadlines.update(task);
+  state.histories.onChanged(task);
   updateRetrying(state, task);
 
   if (status.state === before) return;

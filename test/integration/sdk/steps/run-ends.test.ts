@@ -240,9 +240,9 @@ for (const [change, expected] of Object.entries({
             const shouldFail = attempt === 1 || signal.aborted;
             return shouldFail && fail();
           },
-          LONG_BACKOFF,
+          { ...LONG_BACKOFF, added: true },
         );
-        await step('log', effect('log'));
+        await step('log', effect('log'), { added: true });
       }
       await step('hold', effect('hold'));
       await sleep('settle', '1s');
@@ -262,18 +262,18 @@ for (const [change, expected] of Object.entries({
     t.same([await outcomeAfter('2h'), log.join(' ')], ['cancelled', expected]);
   });
 
-t.test('a cancel still stops a loop whose steps were renamed', async (t) => {
+t.test('a cancel still stops a loop whose steps were replaced', async (t) => {
   const { client, log, effect, submit, outcomeAfter } = await start(t);
   let prefix = 'mail';
   await submit(async (_, { step, sleep }) => {
-    for (let n = 0; n < 30; n++) await step(`${prefix} ${n}`, effect(prefix));
+    for (let n = 0; n < 30; n++) await step(`${prefix} ${n}`, effect(prefix), { added: true });
     await sleep('rest', '1d');
   });
   await outcomeAfter('1m');
 
   prefix = 'send';
   await client.cancel('main');
-  // Renamed steps look like added steps, so the cancel lets a few run (see cancel-after-deploy.ts).
+  // The cancel lets only a few added steps run (see cancel-after-deploy.ts).
   t.same([await outcomeAfter('1m'), log.length], ['cancelled', 30 + 11]);
 });
 

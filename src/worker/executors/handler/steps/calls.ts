@@ -96,6 +96,10 @@ export interface Call {
   readonly reject: (error: unknown) => void;
   /** The option `undo` of a step or of children (undos.ts), or the one from irreversible.ts. */
   undo?: ((value: never, context: UndoContext) => unknown) | undefined;
+  /** The step has the option `added` (renamed-steps.ts). */
+  isAdded?: boolean;
+  /** Another step has been open at the same time as this step. */
+  isParallel?: boolean;
   /** The children have the option `results: false`. */
   omitsResults?: boolean;
   /** Null unless the call is a step. */

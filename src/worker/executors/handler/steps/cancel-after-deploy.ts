@@ -18,8 +18,8 @@ import type { Replay, StoredCall } from './replay.ts';
 import type { Turns } from './replay-order.ts';
 
 /**
- * How many added steps in a row a cancel waits for. There is a limit because renamed steps look
- * like added steps, and a long loop of renamed steps must not run to its end despite the cancel.
+ * How many added steps in a row a cancel waits for. There is a limit because renamed steps can
+ * look like added steps, and a long loop of them must not run to its end despite the cancel.
  */
 const MAX_ROUNDS = 10;
 

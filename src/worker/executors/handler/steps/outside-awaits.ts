@@ -47,8 +47,11 @@ export class Linger {
 
   /** Returns true, and calls `onOver` later, if the handler may still go on by itself. */
   wait(onOver: () => void): boolean {
-    if (this.#longestAwaitMs === 0) return false;
+    return this.#longestAwaitMs > 0 && this.waitInDoubt(onOver);
+  }
 
+  /** Like `wait`, but also if the handler is not known to await anything outside its steps. */
+  waitInDoubt(onOver: () => void): boolean {
     const wantedMs = Math.max(MIN_LINGER_MS, MARGIN * this.#longestAwaitMs);
     // The margin must not make the attempt time out.
     const affordableMs = Math.max(

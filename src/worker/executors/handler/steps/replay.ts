@@ -19,8 +19,8 @@
  * value is withdrawn, the step is new again and gets all of its tries.
  *
  * - Calls are matched with entries by name and not by position, so a deploy may reorder the calls.
- *   A renamed step counts as a new step. If two steps have the same name, the task fails
- *   (`duplicateStep`).
+ *   A renamed step must not run again (renamed-steps.ts). If two steps have the same name, the task
+ *   fails (`duplicateStep`).
  * - The handler gets an answer only when the answer is stored, and gets answers in the order of the
  *   history (replay-order.ts). So a first run and a replay use the same code, and a race has the
  *   same winner in both.
@@ -75,6 +75,8 @@ export type Note =
   | { readonly type: 'held' }
   /** The chunks of the steps that have failed before this index are withdrawn from the stream. */
   | { readonly type: 'failuresReset'; readonly before: number }
+  /** The handler has had time to call the finished step with this name, and has not called it. */
+  | { readonly type: 'missed' }
   /** Every body that has begun has a stored outcome. */
   | { readonly type: 'idle' }
   /** The handler has logged up to the entry's `seen`. */
@@ -85,7 +87,10 @@ export type Note =
  * because a worker may be lost after storing the note and before storing the value.
  */
 export const HAS_PARTS = 'parts';
-/** The `fingerprint` of an `undoable` entry whose step began while another call was open. */
+/**
+ * The `fingerprint` of an `undoable` entry whose step began while another call was open, and of the
+ * outcome of a step that was open together with another step. A space joins it to HAS_PARTS.
+ */
 export const IS_PARALLEL = 'parallel';
 /** The `fingerprint` of the `undoable` entry of an irreversible step. */
 export const IS_IRREVERSIBLE = 'irreversible';
@@ -109,6 +114,11 @@ export interface StoredCall {
   /** For children, a hash of their handlers and inputs, which a replay must match. */
   readonly fingerprint: string | undefined;
   readonly nonCancellable: boolean;
+  /** The index and the `seen` of the call's first entry. */
+  readonly index: number;
+  readonly seen: number;
+  /** Whether the step's outcome has the mark IS_PARALLEL. */
+  isParallel?: boolean;
   /** The tries of a step that have counted. */
   tries: number;
   isInBackoff: boolean;
@@ -138,6 +148,10 @@ export class Replay {
   readonly cursors = new Map<string, number>();
   /** The names of the at-most-once steps whose try may have begun, and has no stored end. */
   readonly startedSteps = new Set<string>();
+  /** The names of the steps whose outcome a retry has withdrawn. */
+  readonly withdrawnSteps = new Set<string>();
+  /** The names of the steps with a `missed` note. */
+  readonly missedSteps = new Set<string>();
   /** The names of the steps whose last try has timed out, and has not been counted yet. */
   readonly timedOutSteps = new Set<string>();
   /**
@@ -197,6 +211,7 @@ export class Replay {
         this.add(entry, index);
       } else if (entry.kind === 'failure' || entry.kind === 'step') {
         this.calls.delete(toKey(entry.name));
+        this.withdrawnSteps.add(entry.name);
         this.#endTry(entry.name);
       }
     });
@@ -261,12 +276,12 @@ export class Replay {
       case 'sleep':
       case 'children':
         if (kind === 'children') this.childrenIndexes.set(name, index);
-        this.#waits.set(index, this.#getOrAddCall(kind, entry));
+        this.#waits.set(index, this.#getOrAddCall(kind, entry, index));
         return null;
       case 'wait': {
         const count = this.#waitCounts.get(name) ?? 0;
         this.#waitCounts.set(name, count + 1);
-        this.#waits.set(index, this.#getOrAddCall(kind, entry, count));
+        this.#waits.set(index, this.#getOrAddCall(kind, entry, index, count));
         return null;
       }
       case 'end': {
@@ -315,7 +330,7 @@ export class Replay {
 
   #addStepOutcome(entry: HistoryEntry, index: number): StoredCall {
     this.#endTry(entry.name);
-    const call = this.#getOrAddCall('step', entry);
+    const call = this.#getOrAddCall('step', entry, index);
 
     // A step fails after it has succeeded if the handler reads a part that its value has lost.
     const failsAfterSuccess = entry.kind === 'failure' && call.outcome?.entry.kind === 'step';
@@ -325,14 +340,15 @@ export class Replay {
     const isCancelled = this.cancelIndex !== null && !call.nonCancellable;
     if (entry.kind === 'failure' && !isCancelled) this.#failuresToReset.set(entry.name, index);
 
-    if (entry.fingerprint === HAS_PARTS) call.parts = this.#parts.get(entry.name);
+    if (entry.fingerprint?.endsWith(IS_PARALLEL)) call.isParallel = true;
+    if (entry.fingerprint?.startsWith(HAS_PARTS)) call.parts = this.#parts.get(entry.name);
     call.outcome = { entry, index };
     return call;
   }
 
   #addBackoff(entry: HistoryEntry, index: number): StoredCall {
     this.#endTry(entry.name);
-    const call = this.#getOrAddCall('step', entry);
+    const call = this.#getOrAddCall('step', entry, index);
     this.#waits.set(index, call);
 
     const { tries = 0 } = entry;
@@ -355,7 +371,9 @@ export class Replay {
     const { name } = entry;
     switch (note.type) {
       case 'noChildren':
-        return Object.assign(this.#getOrAddCall('children', entry), { outcome: { entry, index } });
+        return Object.assign(this.#getOrAddCall('children', entry, index), {
+          outcome: { entry, index },
+        });
       case 'input':
         this.input = note.input;
         return null;
@@ -401,6 +419,9 @@ export class Replay {
         for (const step of this.listFailuresToReset(note.before))
           this.#failuresToReset.delete(step);
         return null;
+      case 'missed':
+        this.missedSteps.add(name);
+        return null;
       case 'idle':
         this.#setBegun(-1);
         return null;
@@ -433,15 +454,22 @@ export class Replay {
     if (this.cancelIndex === null) this.#begunBeforeCancel = seen;
   }
 
-  #getOrAddCall(kind: CallKind, entry: HistoryEntry, occurrence: number | null = null): StoredCall {
+  #getOrAddCall(
+    kind: CallKind,
+    entry: HistoryEntry,
+    index: number,
+    occurrence: number | null = null,
+  ): StoredCall {
     const key = toKey(entry.name, occurrence);
-    const { fingerprint, nonCancellable = false } = entry;
+    const { fingerprint, nonCancellable = false, seen = 0 } = entry;
     return getOrCreate(this.calls, key, () => ({
       key,
       name: entry.name,
       kind,
       fingerprint,
       nonCancellable,
+      index,
+      seen,
       tries: 0,
       isInBackoff: false,
       outcome: null,

@@ -37,6 +37,7 @@ export function toRetryPolicy(task: Assignment, options: StepOptions = {}): Retr
     backoff: true,
     undo: true,
     irreversible: true,
+    added: true,
   });
   const { maxAttempts = task.maxStepAttempts ?? task.maxAttempts, backoff: own = {} } = options;
   if (!Number.isSafeInteger(maxAttempts) || maxAttempts < 1)

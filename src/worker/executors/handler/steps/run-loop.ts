@@ -25,6 +25,7 @@ import type { Checkpoints } from './checkpoints.ts';
 import type { HistorySync } from './history.ts';
 import type { Linger } from './outside-awaits.ts';
 import type { SharedRun } from './phase.ts';
+import { type Mismatch, type RenamedSteps, toMismatchError } from './renamed-steps.ts';
 import type { Replay } from './replay.ts';
 import type { Pacer } from './replay-pace.ts';
 import { findRunEnd } from './run-end.ts';
@@ -45,6 +46,7 @@ interface Run extends SharedRun {
   readonly checkpoints: Checkpoints;
   readonly unanswered: UnansweredSteps;
   readonly undos: Undos;
+  readonly renames: RenamedSteps | null;
   stop(reason: StopReason): void;
 }
 
@@ -55,6 +57,8 @@ export class RunLoop {
   readonly #pacer: Pacer;
   readonly #run: Run;
   #isScheduled = false;
+  /** Whether `#onMismatch` is giving the handler time. */
+  #isAwaitingStep = false;
   /** `#writeLastNotes` runs again once the notes are stored, and must not write them twice. */
   #areEndNotesWritten = false;
 
@@ -74,6 +78,8 @@ export class RunLoop {
     if (this.#isScheduled || phase.hasEnded) return;
     this.#isScheduled = true;
     bodies.backoffs.wake();
+    if (this.#isAwaitingStep) this.#host.onIdleChanged(false);
+    this.#isAwaitingStep = false;
 
     this.#pacer.schedule(() => {
       this.#isScheduled = false;
@@ -118,9 +124,34 @@ export class RunLoop {
       if (isAnswerBeingFetched && phase.isRunning) return;
     }
 
+    const mismatch = this.#run.renames?.findMismatch();
+    if (mismatch !== undefined && phase.stop === null) {
+      this.#onMismatch(mismatch);
+      return;
+    }
+
     if (replay.isUndoRun) undos.advance(sync.isBusy);
     bodies.start(isCancelDelayed);
     this.#endIfIdle();
+  }
+
+  /**
+   * The finished step may only be late, in a branch that awaits a lock or a query. So the handler gets
+   * a moment to call it. That happens once, or a backlog of such tasks would keep all slots busy.
+   */
+  #onMismatch(mismatch: Mismatch): void {
+    const { replay, linger, bodies, writer, abort } = this.#run;
+    const { name } = mismatch.finished;
+
+    if (!replay.missedSteps.has(name)) {
+      this.#isAwaitingStep = linger.waitInDoubt(() => this.schedule());
+      if (this.#isAwaitingStep) {
+        if (!bodies.isRunning) this.#host.onIdleChanged(true);
+        return;
+      }
+      writer.note({ type: 'missed' }, name);
+    }
+    abort(toMismatchError(mismatch));
   }
 
   #endIfIdle(): void {

@@ -14,6 +14,7 @@ import { hasExactValues } from '../../value-rule.ts';
 import { type Call, type StepsHost, toWaitError } from './calls.ts';
 import { AddedSteps } from './cancel-after-deploy.ts';
 import type { SharedRun } from './phase.ts';
+import type { RenamedSteps } from './renamed-steps.ts';
 import type { Replay } from './replay.ts';
 import { Turns } from './replay-order.ts';
 import { restoreParts } from './restored-values.ts';
@@ -28,6 +29,7 @@ interface Run extends SharedRun {
   readonly unanswered: UnansweredSteps;
   readonly calledNames: ReadonlySet<string>;
   readonly results: RunResults;
+  readonly renames: RenamedSteps | null;
   /** Ends the handler with an error that it cannot catch. */
   fail(error: unknown): void;
   /** The handler has read a part of a step's value that could not be stored (stored-values.ts). */
@@ -155,7 +157,15 @@ export class Answers {
   delayCancel(): boolean {
     const { phase } = this.#run;
     if (phase.isCancelled || !phase.isRunning || this.#replay.isUndoRun) return false;
-    return this.#addedSteps.delayCancel(this.#turns);
+    return this.#addedSteps.delayCancel(this.#turns) || this.#hasMismatchBeforeCancel();
+  }
+
+  /** A `catch` that got the cancel from a renamed step would not know of the finished work. */
+  #hasMismatchBeforeCancel(): boolean {
+    const { cancelIndex } = this.#replay;
+    if (cancelIndex === null || this.#turns.hasAnswerBefore(cancelIndex)) return false;
+    const mismatch = this.#run.renames?.findMismatch();
+    return mismatch !== undefined && mismatch.finished.outcome.index < cancelIndex;
   }
 
   /** Gives the handler its next answer. Returns false if no answer is ready. */
@@ -187,6 +197,7 @@ export class Answers {
     phase.cancel = new StoppedError('cancelled', 'cancelled');
     this.#seen = Math.max(this.#seen, index + 1);
     this.#beginsAt = this.#seen;
+    this.#run.renames?.skipTo(index);
 
     for (const call of bodies.onCancel(index)) this.rejectAsCancelled(call);
     // An `undo` may use the handler's signal, so a cancel that is only replayed must not abort it.
@@ -198,6 +209,7 @@ export class Answers {
     const { phase, bodies, open, unanswered } = this.#run;
     const wasDue = bodies.due.delete(call);
     if (wasDue) open.delete(call.key);
+    this.#run.renames?.onRejected(call);
     bodies.backoffs.delete(call);
 
     // If the run ends before this answer has had its turn, a step must still reject.
@@ -217,6 +229,7 @@ export class Answers {
     // A step that delays a cancel is stored after it, but must not take the handler past it.
     if (!call.delaysCancel) this.#seen = Math.max(this.#seen, index + 1);
     if (kind !== 'step') this.#beginsAt = this.#seen;
+    this.#run.renames?.onAnswer(call, index);
 
     const hasStepFailed = kind === 'failure';
     const hasWaitFailed = code !== undefined;

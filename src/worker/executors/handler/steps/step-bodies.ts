@@ -34,7 +34,7 @@ import {
 import { CancelWatch } from './cancel-watch.ts';
 import type { NewEntry } from './history.ts';
 import type { SharedRun } from './phase.ts';
-import { HAS_PARTS, type Replay } from './replay.ts';
+import { HAS_PARTS, IS_PARALLEL, type Replay } from './replay.ts';
 import { checkStored, encodeStepValue } from './requests.ts';
 import { describeFailedTry } from './retries.ts';
 import type { StreamWriter } from './stream-writer.ts';
@@ -359,7 +359,9 @@ export class Bodies {
   }
 
   #describeFailedTry(call: Call, error: unknown): Omit<NewEntry, 'name'> {
-    return this.backoffs.addTotal(call, describeFailedTry(this.#getTry(call), error, this.#mask));
+    const entry = describeFailedTry(this.#getTry(call), error, this.#mask);
+    if (entry.kind === 'failure') return { ...entry, ...toFingerprint(call, false) };
+    return this.backoffs.addTotal(call, entry);
   }
 
   #storeValue(call: Call, value: unknown, tries: number, elapsedMs: number, scope: Scope): void {
@@ -380,7 +382,7 @@ export class Bodies {
         kind: 'step',
         tries,
         ...(elapsedMs > 0 && { elapsedMs }),
-        ...(parts.length > 0 && { fingerprint: HAS_PARTS }),
+        ...toFingerprint(call, parts.length > 0),
         ...(scope.wasAborted && { wasAborted: true }),
         ...(payload !== undefined && { payload }),
       });
@@ -389,4 +391,9 @@ export class Bodies {
       this.#run.abort(toEngineError(call.name, error));
     }
   }
+}
+
+function toFingerprint({ isParallel }: Call, hasParts: boolean): { fingerprint: string } | null {
+  if (!isParallel) return hasParts ? { fingerprint: HAS_PARTS } : null;
+  return { fingerprint: hasParts ? `${HAS_PARTS} ${IS_PARALLEL}` : IS_PARALLEL };
 }

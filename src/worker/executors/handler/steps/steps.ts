@@ -49,6 +49,7 @@ import {
   type HistoryEntry,
   MAX_STEPS,
 } from '../../../../model/steps/history.ts';
+import { hasTaskRule } from '../../../../model/steps/task-rules.ts';
 import type { SerializedValue } from '../../../../model/tasks/payload.ts';
 import type { Duration } from '../../../../model/text/durations.ts';
 import type {
@@ -83,6 +84,7 @@ import { HistorySync, type KeptChunks, type StoredHistory } from './history.ts';
 import { Linger } from './outside-awaits.ts';
 import type { ParsedInput } from './parsed-input.ts';
 import { Phase, type SharedRun } from './phase.ts';
+import { RenamedSteps } from './renamed-steps.ts';
 import { type CallKind, Replay, toKey } from './replay.ts';
 import type { Pacer } from './replay-pace.ts';
 import {
@@ -125,6 +127,8 @@ export class Steps {
   readonly #unanswered: UnansweredSteps;
   readonly #undos: Undos;
   readonly #results: RunResults;
+  /** Null if the task began before that check, or if the run starts none of the handler's steps. */
+  readonly #renames: RenamedSteps | null;
   readonly #handlerStream: HandlerStream;
   readonly #calledNames = new Set<string>();
   /** How often the handler has waited for each signal. */
@@ -159,6 +163,8 @@ export class Steps {
     this.#writer = new EntryWriter(this.#sync, () => this.#answers.seen);
     this.#unanswered = new UnansweredSteps(host.clock);
     this.#results = new RunResults(host);
+    const checksNames = hasTaskRule(host.assignment, 'renamedSteps') && !this.isUndoRun;
+    this.#renames = checksNames ? new RenamedSteps(this.#replay, this.#calledNames) : null;
     const stream = new StreamWriter(host, this.#sync, this.#checkpoints);
     this.#handlerStream = new HandlerStream(stream, { onRefused: (error) => this.#fail(error) });
 
@@ -188,6 +194,7 @@ export class Steps {
       unanswered: this.#unanswered,
       calledNames: this.#calledNames,
       results: this.#results,
+      renames: this.#renames,
       fail: (error) => this.#fail(error),
       onLostPartRead: (step, error) => this.#onLostPartRead(step, error),
       onLostErrorPartUsed: (error) => this.#onLostErrorPartUsed(error),
@@ -208,6 +215,7 @@ export class Steps {
       checkpoints: this.#checkpoints,
       unanswered: this.#unanswered,
       undos: this.#undos,
+      renames: this.#renames,
       stop: (reason) => this.stop(reason),
     });
 
@@ -226,6 +234,11 @@ export class Steps {
       const isIrreversible = checkBoolean('irreversible', options?.irreversible) ?? false;
       const { beginsAt } = this.#answers;
       call.step = { body, policy, isIrreversible, context: new AsyncResource('Step'), beginsAt };
+      call.isAdded = checkBoolean('added', options?.added) ?? false;
+
+      // A handler that has restarted from a checkpoint skips the earlier steps on purpose.
+      if (this.#checkpoints.wasRead) this.#renames?.skipTo(this.#replay.restartIndex);
+      this.#renames?.onStep(call);
     });
   }
 
@@ -295,9 +308,8 @@ export class Steps {
 
     // `ref` points to the entry that has started the children. An empty list has no such entry.
     const { ref } = stored.outcome.entry;
-    return this.step(toFailuresStep(name), () =>
-      ref === undefined ? [] : readFailedChildren(this.#host, ref),
-    );
+    const read = () => (ref === undefined ? [] : readFailedChildren(this.#host, ref));
+    return this.step(toFailuresStep(name), read, { added: true });
   }
 
   /** If the results are too large, the task fails even if the handler catches the error. */

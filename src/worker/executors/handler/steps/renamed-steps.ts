@@ -1,0 +1,134 @@
+/*
+ * Suppose that a task has finished the step `charge`, and that a deploy renames it to `pay`. Calls are
+ * matched by name, so `pay` would charge the card again. A replay cannot tell that from a deploy that
+ * has inserted `pay` before `charge`, so the author must mark an inserted step with `added`.
+ *
+ * The history's outcomes form a sequence, and the handler has a *place* in it, which is just behind
+ * the latest outcome that it has got. A new step is a mismatch if the next outcome at the place of its
+ * call belongs to a step that ran alone, and that the handler does not call. These changes pass:
+ *
+ * - The handler skips or reorders finished steps, because an answer moves it past those before.
+ * - A new step comes beside or before a wait, or among steps that ran in parallel, whose order can
+ *   change without any deploy.
+ *
+ * An inserted call is stored behind the outcomes that it precedes, so its answer does not move the
+ * place. Otherwise an insertion would hide all the renames of the same deploy.
+ *
+ * The managers postpone a task with such a mismatch (cluster/commands/steps/renamed-steps.ts).
+ */
+import { RENAMED_STEP } from '../../../../model/steps/renamed-steps.ts';
+import { codedError } from '../../errors.ts';
+import type { Call } from './calls.ts';
+import type { Replay, StoredCall } from './replay.ts';
+
+const MAX_SHOWN_NAME_CHARS = 200;
+
+type Finished = StoredCall & { readonly outcome: NonNullable<StoredCall['outcome']> };
+
+/** A new step, and the finished step in whose place the handler has called it. */
+export interface Mismatch {
+  readonly call: Call;
+  readonly finished: Finished;
+}
+
+export class RenamedSteps {
+  readonly #replay: Replay;
+  readonly #calledNames: ReadonlySet<string>;
+  /** The outcomes of earlier runs from the handler's place on. The next one comes last. */
+  readonly #ahead: Finished[];
+  readonly #answered = new Set<StoredCall>();
+  /** Whether an inserted call has been answered at the handler's place. */
+  #followsInsertion = false;
+  #suspects: Mismatch[] = [];
+  readonly #openSteps = new Set<Call>();
+
+  /** The run keeps `calledNames` up to date. */
+  constructor(replay: Replay, calledNames: ReadonlySet<string>) {
+    this.#replay = replay;
+    this.#calledNames = calledNames;
+    this.#ahead = [...replay.calls.values()]
+      .filter((call): call is Finished => call.outcome !== null)
+      .sort((a, b) => b.outcome.index - a.outcome.index);
+  }
+
+  /** The handler gets the outcome at `index`. */
+  onAnswer(call: Call, index: number): void {
+    this.#openSteps.delete(call);
+
+    const stored = this.#replay.calls.get(call.key);
+    const next = this.#findNext();
+    if (stored === undefined || next === undefined) return;
+    this.#answered.add(stored);
+
+    const skipped = next.outcome.index;
+    const beganWithoutIt = !stored.isParallel && stored.seen <= skipped && skipped < stored.index;
+    this.#followsInsertion = skipped < index && (call.isAdded === true || beganWithoutIt);
+    if (!this.#followsInsertion) this.skipTo(index);
+  }
+
+  /** The cancel has rejected a step, which gets no outcome. */
+  onRejected(call: Call): void {
+    this.#openSteps.delete(call);
+  }
+
+  /** Moves the handler's place past this index. */
+  skipTo(index: number): void {
+    while ((this.#findNext()?.outcome.index ?? Number.POSITIVE_INFINITY) <= index)
+      this.#ahead.pop();
+  }
+
+  /** The handler has called a step. */
+  onStep(call: Call): void {
+    // PERF: if several steps are open, they have been marked already.
+    const other = this.#openSteps.values().next().value;
+    if (other !== undefined) {
+      other.isParallel = true;
+      call.isParallel = true;
+    }
+    this.#openSteps.add(call);
+
+    const { calls, withdrawnSteps } = this.#replay;
+    if (!calls.has(call.key) && !withdrawnSteps.has(call.name)) this.#checkPlace(call);
+  }
+
+  #checkPlace(call: Call): void {
+    const finished = this.#findNext();
+    if (finished === undefined || call.isAdded || !ranAlone(finished)) return;
+    // If an added step has replaced the task's last work, the task is past its history.
+    if (this.#followsInsertion && !this.#hasLaterWork(finished)) return;
+    this.#suspects.push({ call, finished });
+  }
+
+  /** Returns a mismatch among the open steps, unless the handler has disproved it by now. */
+  findMismatch(): Mismatch | undefined {
+    // PERF: nearly every run ends here.
+    if (this.#suspects.length === 0) return undefined;
+
+    this.#suspects = this.#suspects.filter(
+      ({ call, finished }) => this.#openSteps.has(call) && !this.#calledNames.has(finished.name),
+    );
+    return this.#suspects[0];
+  }
+
+  #findNext(): Finished | undefined {
+    while (this.#answered.has(this.#ahead.at(-1) as Finished)) this.#ahead.pop();
+    return this.#ahead.at(-1);
+  }
+
+  #hasLaterWork({ outcome }: Finished): boolean {
+    return this.#replay.calls
+      .values()
+      .some((call) => call.index > outcome.index && !this.#answered.has(call));
+  }
+}
+
+const ranAlone = ({ kind, isParallel, outcome }: Finished): boolean =>
+  kind === 'step' && !isParallel && outcome.entry.kind !== 'end';
+
+export function toMismatchError({ call, finished }: Mismatch): Error {
+  const [newName, oldName] = [call, finished].map(({ name }) =>
+    name.slice(0, MAX_SHOWN_NAME_CHARS).toWellFormed(),
+  );
+  const message = `the new step '${newName}' is in the place of the finished step '${oldName}', and might repeat its work. If the step was renamed, or its name changes from run to run, deploy code that calls it '${oldName}'. If it is other work, give it the option added: true`;
+  return Object.assign(codedError(RENAMED_STEP.code, message), { name: RENAMED_STEP.name });
+}

@@ -1,6 +1,6 @@
 import type { HistoryPage } from '../../model/steps/history.ts';
-import { QuorateError } from '../../protocol/errors.ts';
 import { hasTaskRule } from '../../model/steps/task-rules.ts';
+import { QuorateError } from '../../protocol/errors.ts';
 import type { Assignment } from '../../protocol/schemas/workers.ts';
 import type { ResultsPage } from '../../protocol/schemas/workflows.ts';
 import { callLeader, type LeaderAccess } from '../connection/call-leader.ts';

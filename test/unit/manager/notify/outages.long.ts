@@ -6,7 +6,9 @@
  * calls `everyMinute`. `requests` has the notifications that were sent.
  */
 import type { AlertCode } from '../../../../src/model/alert-kinds.ts';
+import { RENAMED_STEP } from '../../../../src/model/steps/renamed-steps.ts';
 import { must } from '../../../../src/model/util/invariant.ts';
+import { RULES } from '../../../../src/model/versions.ts';
 import t from '../../../support/exact-tap.ts';
 import { firstIdOf } from '../../../support/services/service-cluster.ts';
 import { NotifyingCluster, PROGRAM, RARE_TICKS } from './receivers.ts';
@@ -31,6 +33,7 @@ const MESSAGES: Record<string, readonly [code: AlertCode, minutes: number]> = {
   'Programs in every slot hang without using the CPU': ['queueStalled', 31.5],
   'Nearly all attempts of a queue fail': ['queueFailing', 1.5],
   'A group is halted at a failed task': ['groupHalted', 1.5],
+  'A deploy has renamed a finished step': ['stepMismatch', 1.5],
   'A queue is full': ['queueFull', 1.5],
   'The run of a schedule hangs': ['scheduleFailing', 4.5],
   'The disks of the managers are full': ['disksFull', 1.5],
@@ -99,6 +102,14 @@ const OUTAGES: Record<string, Story> = {
     await cluster.setQueue({ ordered: true, haltOnFailure: true });
     await cluster.submit(2, { group: 'ann', maxAttempts: 1 });
     await cluster.reportAll({ state: 'failed', result: { error: 'declined' } });
+  },
+  'A deploy has renamed a finished step': async (cluster) => {
+    const entries = [{ kind: 'step', name: 'charge' }];
+    const write = { seq: 1, entries, values: [], rulesVersion: RULES.renamedSteps };
+    const errors = [{ ...RENAMED_STEP, message: 'renamed' }];
+    await cluster.submit(1);
+    await cluster.reportAll({ state: 'running', write });
+    await cluster.reportAll({ state: 'failed', result: { error: 'renamed', errors } });
   },
   'A queue is full': async (cluster) => {
     await cluster.setQueue({ maxPending: 1 });

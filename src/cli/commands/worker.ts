@@ -229,7 +229,7 @@ const toHandlersError = (
  */
 export async function loadHandlerFiles(
   files: readonly URL[],
-  flags: HandlerFlags,
+  flags: HandlerFlags & Pick<Flags, 'logLevel'>,
 ): Promise<Pick<WorkerOptions, 'handlers'>> {
   if (files.length === 0) return {};
 
@@ -241,6 +241,12 @@ export async function loadHandlerFiles(
     } catch (error) {
       throw toHandlersError(flags, error as Error, flags.handlers?.[index]);
     }
+  }
+
+  if (files.some((file) => runsInMainThread(file, flags))) {
+    const { logOwnerlessRejections } = await import('../../worker/executors/handler/faults.ts');
+    const { stderrLogger } = await import('../../shared/logger.ts');
+    logOwnerlessRejections(stderrLogger(flags.logLevel));
   }
   return { handlers };
 }

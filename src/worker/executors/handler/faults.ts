@@ -3,16 +3,22 @@
  * file finds the attempt that is to blame (current-attempt.ts) for three such faults:
  *
  * - An error that is thrown outside the handler's promise, as in a timer, fails only that attempt.
- *   Errors of other code have their usual effect.
+ *   Errors of other code have their usual effect. An unhandled rejection belongs to the code that
+ *   has rejected the promise, because Node.js does not record who has created it. Recording that
+ *   with a promise hook would double the cost of every `await` in the process.
  * - A handler that blocks the event loop for too long is reported, or ends the process.
  * - If a handler calls `process.exit`, the worker's last report names the attempt.
  */
+
 import { inspect } from 'node:util';
 import { isMainThread } from 'node:worker_threads';
+import { formatErrorChain } from '../../../model/tasks/error-text.ts';
+import type { Logger } from '../../../shared/logger.ts';
 import { getProcessWide } from '../../../shared/process-wide.ts';
 import { isInspectorOpen, LOOP_BLOCKED } from '../../connection/interrupt-main-thread.ts';
 import { getLastTick, getSharedMs } from '../../connection/thread.ts';
 import { blockLimit, OWNS_PROCESS } from '../../shared/native-hang-limit.ts';
+import { describeThrown } from '../describe-thrown.ts';
 import { type CodeOwner, getCurrentOwner } from './current-attempt.ts';
 
 export interface ProcessExit {
@@ -72,15 +78,37 @@ function shareOwnership(): void {
   blockLimit[OWNS_PROCESS] = Number(workers.size > 0 && !hasAgent && isMainThread);
 }
 
+/** Gets the rejections that belong to no attempt. While it is null, they end the process. */
+const ownerless = getProcessWide('ownerlessRejections', { logger: null as Logger | null });
+
+/**
+ * For a process that runs only handlers, and no application. If a handler forgets to await a call
+ * of a shared client, that client's connection rejects the promise, outside of every attempt.
+ */
+export function logOwnerlessRejections(logger: Logger): void {
+  ownerless.logger = logger;
+}
+
 /** Also gets unhandled rejections, unless the program has a listener for them. */
-function onUncaught(error: unknown): void {
+function onUncaught(error: unknown, origin: NodeJS.UncaughtExceptionOrigin): void {
   const attempt = getCurrentOwner();
   // An `exit` listener threw. Node.js would keep running, but all attempts are already reported.
   if (isExiting) crash(error);
 
+  if (attempt !== null) {
+    attempt.onUncaughtError(error);
+    return;
+  }
+
   const hasApplicationListener = process.listenerCount('uncaughtException') > 1;
-  if (attempt !== null) attempt.onUncaughtError(error);
-  else if (!hasApplicationListener) crash(error);
+  if (hasApplicationListener) return;
+  if (origin !== 'unhandledRejection' || ownerless.logger === null) crash(error);
+
+  ownerless.logger.log(
+    'error',
+    'a promise was rejected outside of every task, and nothing has handled it, so no task fails: look for a missing await in the handlers',
+    { error: formatErrorChain(describeThrown(error)) },
+  );
 }
 
 /** Ends the process as Node.js would if nobody listened for uncaught errors. */

@@ -4,9 +4,11 @@ import { pathToFileURL } from 'node:url';
 export const listNodeFlags = (): string =>
   [...process.execArgv, process.env['NODE_OPTIONS']].join(' ');
 
+export const usesTsx = (): boolean => /--import[= ](\S*\/)?tsx(\/|\s|$)/.test(listNodeFlags());
+
 /** Gives a thread the tsx of `--import tsx`, even if the thread skips the modules of `--import`. */
 export async function registerTsxInThread(handlerModule: string): Promise<void> {
-  if (!/--import[= ](\S*\/)?tsx(\/|\s|$)/.test(listNodeFlags())) return;
+  if (!usesTsx()) return;
 
   try {
     await import(pathToFileURL(createRequire(handlerModule).resolve('tsx')).href);

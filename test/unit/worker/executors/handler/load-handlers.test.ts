@@ -1,5 +1,5 @@
 /** Error messages for handler files that Node.js cannot load. */
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, realpathSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
@@ -35,5 +35,43 @@ t.test('the error for a handler file that cannot be loaded says how to fix it', 
 
   const typed = load('c.ts', 'export default { now: (input: string) => input };\n');
   t.match(await typed, { now: Function });
-  await t.rejects(load('d.tsx', 'export default {};\n'), { message: /compile the file, and name/ });
+  await t.rejects(load('d.tsx', 'export default {};\n'), { message: /--import tsx/ });
+  await t.rejects(load('e.rb', 'puts 1\n'), { message: /chmod \+x/ });
+});
+
+t.test('a syntax error has its place, and tsx is named only if it helps', async (t) => {
+  const folder = realpathSync(mkdtempSync(join(tmpdir(), 'quorate handlers-')));
+  t.teardown(() => rmSync(folder, { recursive: true, force: true }));
+  const write = (name: string, text: string): void => writeFileSync(join(folder, name), text);
+  write('package.json', '{"type":"module"}');
+  write('util.ts', 'export const one = 1;\nexport type Id = string;\n');
+  write('broken.js', '\n\nconst a = ;\n');
+
+  const check = async (name: string, text: string, expected: RegExp, needsTsx: boolean) => {
+    write(name, text);
+    const message = await loadHandlers(pathToFileURL(join(folder, name))).then(
+      () => 'loaded',
+      (error: Error) => error.message.replaceAll(folder, '.'),
+    );
+    t.match(message, expected, name);
+    t.equal(message.includes('--import tsx'), needsTsx, name);
+  };
+
+  await check('js.ts', "import './util.js';", /js\.ts\. .* file \.\/util\.ts/, true);
+  await check('bare.ts', "import './util';", /bare\.ts\. .* file \.\/util\.ts/, true);
+  await check('folder.ts', "import '../';", /folder\.ts\. Name a file/, true);
+  await check('type.ts', "\nimport { Id } from './util.ts';", /\/type\.ts:2: .*import type/, true);
+  await check('enum.ts', '\nenum Size { S }', /\/enum\.ts:2: TypeScript enum/, true);
+  await check('class.ts', 'class A {\r\n\t@log run() {}\r\n}', /\/class\.ts:2: .*decorators/, true);
+  await check('field.ts', 'class A {\n  constructor(private a) {}\n}', /\/field\.ts:2: /, true);
+
+  await check('typo.ts', '\nconst a = ;', /\/typo\.ts:2: /, false);
+  await check('twice.ts', 'let a;\nlet a;', /\/twice\.ts:2: Identifier/, false);
+  await check('nested.ts', "import './broken.js';", /: \.\/broken\.js:3: Unexpected/, false);
+  await check('old.cjs', '\nconst a = ;', /\/old\.cjs:2: Unexpected/, false);
+  await check('missing.ts', "import './nowhere.js';", /missing\.ts$/, false);
+  await check('package.ts', "import 'another-package';", /package\.ts$/, false);
+
+  write('tsconfig.json', '{ "compilerOptions": { "paths": { "@/*": ["./*"] } } }');
+  await check('paths.ts', "import '@/util';", /paths\.ts\. .*tsconfig\.json/, true);
 });

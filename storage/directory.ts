@@ -28,6 +28,7 @@
 import { readdirSync } from 'node:fs';
 import * as fsp from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
+import { isRestricted } from '../system/platform.ts';
 import { syncPath } from '../system/sync.ts';
 import { getNextPath, writeFileDurably } from './files.ts';
 import { damaged, HARD_STATE_UNKNOWN, unrepairable } from './record.ts';
@@ -230,6 +231,11 @@ export async function finishCreation(directory: DataDirectory): Promise<void> {
  * does.
  */
 export async function createDirectory(path: string): Promise<void> {
+  if (isRestricted)
+    throw new Error(
+      'node --permission forbids fsync, which a manager needs: start it without that flag',
+    );
+
   const missing: string[] = [];
   for (let level = path; !(await exists(level)); level = dirname(level)) missing.push(level);
 

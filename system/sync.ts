@@ -6,7 +6,7 @@
  * loaded only when they are used.
  */
 import * as fs from 'node:fs';
-import { hasCode, isWindows } from './platform.ts';
+import { hasCode, isRestricted, isWindows } from './platform.ts';
 
 /** Syncs a file or a directory. On Windows it syncs only files, which must be writable. */
 export async function syncPath(path: string): Promise<void> {
@@ -16,12 +16,12 @@ export async function syncPath(path: string): Promise<void> {
 }
 
 /**
- * Syncs a directory. Does nothing where directories cannot be synced: on Windows, and on some
- * network file systems, which may hold a user's home. A manager's data directory does not work on
- * such a network file system, because `syncPath` fails there.
+ * Syncs a directory. Does nothing where directories cannot be synced: on Windows, under
+ * `node --permission`, and on some network file systems, which may hold a user's home. A manager's
+ * data directory does not work in the last two cases, because `syncPath` fails there.
  */
 export function syncDirectorySync(path: string): void {
-  if (isWindows) return;
+  if (isWindows || isRestricted) return;
   const descriptor = fs.openSync(path, 'r');
   try {
     fs.fsyncSync(descriptor);
@@ -50,8 +50,18 @@ export async function writeAndSync(
 /**
  * The blocking form of `writeAndSync`, for a small file. The last `Sync` is Node's usual suffix.
  */
-export const writeAndSyncSync = (path: string, text: string, mode = 0o666): void =>
-  fs.writeFileSync(path, text, { flush: true, mode });
+export function writeAndSyncSync(path: string, text: string, mode = 0o666): void {
+  const { O_WRONLY, O_CREAT, O_TRUNC, O_SYNC } = fs.constants;
+  if (isRestricted) {
+    // Without fsync, the write itself must wait for the disk.
+    const file = fs.openSync(path, O_WRONLY | O_CREAT | O_TRUNC | O_SYNC, mode);
+    try {
+      fs.writeFileSync(file, text);
+    } finally {
+      fs.closeSync(file);
+    }
+  } else fs.writeFileSync(path, text, { flush: true, mode });
+}
 
 /**
  * Like `writeAndSyncSync`, but keeps the file's blocks, which works on a full disk. Follows no

@@ -1,5 +1,14 @@
 /* Reads what may be missing or damaged, for callers that treat every failure alike. */
-import { readdirSync, readFileSync, statSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
+
+/** Unlike `existsSync`, this does not throw if `node --permission` hides the path. */
+export function isVisible(path: string): boolean {
+  try {
+    return existsSync(path);
+  } catch {
+    return false;
+  }
+}
 
 /** Returns null if the file cannot be read. */
 export function tryReadFile(path: string): string | null {

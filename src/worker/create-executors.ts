@@ -188,9 +188,11 @@ export function createContainerExecutor(
   const isAllowedByDefault = options.exec !== false && runsProgramsByDefault(options);
   const { containers = isAllowedByDefault } = options;
   const isWanted = containers !== false && options.executors === undefined;
+  if (!isWanted) return null;
+
   const socket =
     options.dockerHost === undefined ? findDockerSocket() : parseDockerHost(options.dockerHost);
-  if (!isWanted || socket === null) return null;
+  if (socket === null) return null;
 
   // These are only numbers for the container executor, which does not use `openLimits`.
   const limits = {

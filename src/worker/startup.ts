@@ -37,7 +37,9 @@ export async function loadIdentity(
     const isAboutManagers = error instanceof QuorateError;
     if (isAboutManagers) throw error;
 
-    const { message } = error as Error;
+    // Under `node --permission`, the message does not name the path that is missing.
+    const { message: reason, resource } = error as Error & { readonly resource?: string };
+    const message = resource ? `${reason} (${resource})` : reason;
     if (dataDir !== undefined)
       throw Object.assign(
         new Error(`the data directory ${dataDir} cannot be used: ${message}`, { cause: error }),

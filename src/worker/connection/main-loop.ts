@@ -6,6 +6,8 @@
  * - JavaScript is interrupted by the question, and faults.ts judges the handler that it belongs to.
  * - A native call, such as `execSync`, leaves the question unanswered. Any running handler may have
  *   made that call, so the call hangs only once it has outlasted the limits of all of them.
+ *
+ * Without the inspector the question cannot be asked, so every block is judged like a native call.
  */
 import { write } from 'node:fs';
 import { systemClock } from '../../shared/clock.ts';
@@ -36,6 +38,7 @@ export function watchMainLoop({ counts, blockLimit }: ThreadData): () => number 
   /** The value of `busyMs` at which an unanswered question means that a native call hangs. */
   let hangsAfterMs = Number.POSITIVE_INFINITY;
   let lastCheckAt = startedAt;
+  let hasInspector = true;
 
   // A tick is a time in 32 bits, so `| 0` keeps the difference right when the time wraps around.
   const getSilentMs = (tickAt: number): number =>
@@ -49,7 +52,7 @@ export function watchMainLoop({ counts, blockLimit }: ThreadData): () => number 
   function askMainThread(tickAt: number): void {
     // Do not ask again until the main thread has answered, or has ticked.
     inspectAfterMs = Number.POSITIVE_INFINITY;
-    inspectMainThread(busyMs, tickAt, () => {
+    hasInspector = inspectMainThread(busyMs, tickAt, () => {
       if (tickAt === lastTickAt) onSignOfLife(busyMs + MIN_BLOCKED_MS);
     });
 
@@ -75,7 +78,7 @@ export function watchMainLoop({ counts, blockLimit }: ThreadData): () => number 
     if (busyMs >= inspectAfterMs) askMainThread(tickAt);
     if (busyMs >= hangsAfterMs) {
       hangsAfterMs = Number.POSITIVE_INFINITY;
-      onNativeCallHung(busyMs, blockLimit[OWNS_PROCESS] === 1);
+      onNativeCallHung(busyMs, blockLimit[OWNS_PROCESS] === 1, hasInspector);
     }
     systemClock.after(Math.max(CHECK_INTERVAL_MS, MIN_BLOCKED_MS - busyMs), checkMainLoop);
   }
@@ -88,9 +91,12 @@ export function watchMainLoop({ counts, blockLimit }: ThreadData): () => number 
 }
 
 /** The logger, `process.stderr` and `process.exit` all need the main thread, so none is used. */
-function onNativeCallHung(blockedMs: number, endsProcess: boolean): void {
+function onNativeCallHung(blockedMs: number, endsProcess: boolean, hasInspector: boolean): void {
+  const cause = hasInspector
+    ? 'a native call, such as execSync,'
+    : 'code that cannot be named without the inspector (--allow-inspector)';
   const effect = endsProcess ? 'the worker ends now' : 'no task can run until that call returns';
-  const message = `a native call, such as execSync, has blocked the worker's main loop for ${(blockedMs / 1000).toFixed(1)} s, longer than any running handler may: ${effect}. Use an asynchronous call, or raise the task's timeout, or maxBlock (--max-block) if the task has no timeout`;
+  const message = `${cause} has blocked the worker's main loop for ${(blockedMs / 1000).toFixed(1)} s, longer than any running handler may: ${effect}. Use an asynchronous call, or raise the task's timeout, or maxBlock (--max-block) if the task has no timeout`;
   const line = JSON.stringify({ level: 'error', time: new Date(), message });
 
   write(2, `${line}\n`, endsProcess ? endProcess : () => {});

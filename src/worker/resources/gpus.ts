@@ -1,4 +1,5 @@
 import { spawn } from 'node:child_process';
+import { mayStartProcesses } from '../../../system/platform.ts';
 import type { Clock } from '../../shared/clock.ts';
 import type { Logger } from '../../shared/logger.ts';
 
@@ -11,13 +12,15 @@ const TIMEOUT_MS = 20_000;
 /**
  * Asks nvidia-smi for the visible GPUs. Returns UUIDs instead of numbers, because CUDA may number
  * the GPUs in another order. A GPU that is divided into instances (MIG) is replaced by its
- * instances. The list is empty if nvidia-smi is missing or does not respond.
+ * instances. The list is empty if nvidia-smi is missing, may not be started or does not respond.
  */
 export function findGpus(
   clock: Clock,
   logger: Logger,
   environment: NodeJS.ProcessEnv = process.env,
 ): Promise<readonly string[]> {
+  if (!mayStartProcesses) return Promise.resolve([]);
+
   return new Promise((resolve) => {
     const child = spawn('nvidia-smi', ['-L'], { stdio: ['ignore', 'pipe', 'ignore'] });
 

@@ -1,10 +1,10 @@
-import { existsSync, statfsSync } from 'node:fs';
+import { statfsSync } from 'node:fs';
 import { cpus, freemem, totalmem } from 'node:os';
 import { join, relative, resolve } from 'node:path';
 import { getHeapStatistics } from 'node:v8';
 import type { DiskUsage, NodeUsage, WorkerMemory } from '../../model/nodes/usage.ts';
 import type { Clock } from '../../shared/clock.ts';
-import { tryReadFile } from '../../shared/try-read.ts';
+import { isVisible, tryReadFile } from '../../shared/try-read.ts';
 import { type CgroupPath, findLowestLimit, type findOwnCgroup } from './cgroups.ts';
 import { withParents } from './directories.ts';
 
@@ -128,8 +128,7 @@ function readGroupCpu(cgroup: CgroupPath, accounting: CgroupPath, clock: Clock):
  * Returns the path, or its nearest parent that exists. The directory for volumes may be missing
  * until the first volume is created.
  */
-const findExisting = (path: string): string =>
-  withParents(resolve(path)).find((candidate) => existsSync(candidate)) ?? path;
+const findExisting = (path: string): string => withParents(resolve(path)).find(isVisible) ?? path;
 
 function measureDisk(path: string): DiskUsage | null {
   try {

@@ -8,7 +8,7 @@ import { isIP } from 'node:net';
 import { hostname } from 'node:os';
 import { isAbsolute, resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { isWindows } from '../../../../system/platform.ts';
+import { isWindows, mayStartProcesses } from '../../../../system/platform.ts';
 import { isLoopback } from '../../../client/transport/loopback.ts';
 import { nodeId } from '../../../model/ids.ts';
 import { GRANT_ADVICE, parseGrant } from '../../../model/options/engine.ts';
@@ -278,7 +278,7 @@ function parseAllowFlags(flags: NodeFlags, isLocal: boolean) {
   const name = (flag: string): string => nameOf(flags, flag);
   // A worker that is itself an instance of a service runs only handlers by default. If it ran other
   // instances, they would be stopped whenever this worker is replaced.
-  const defaultsToHandlers = findOwnInstance() !== null || isWindows;
+  const defaultsToHandlers = findOwnInstance() !== null || isWindows || !mayStartProcesses;
   const allow = flags.allow ?? (defaultsToHandlers ? ['handlers'] : undefined);
 
   const unknown = allow?.find((what) => !KINDS.includes(what));

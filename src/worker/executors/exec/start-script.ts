@@ -76,7 +76,8 @@ exec "$@" </dev/null 2>&4`;
  * bash is preferred, because dash drops variables with dots in their names, and cannot close
  * descriptors above 9. Its options keep the task's environment from changing the script.
  */
-const SHELL = existsSync('/bin/bash') ? ['/bin/bash', '--norc', '-p'] : ['/bin/sh'];
+const findShell = (): string[] =>
+  existsSync('/bin/bash') ? ['/bin/bash', '--norc', '-p'] : ['/bin/sh'];
 
 /** The command that closes the descriptors `masked`, and then becomes the program. */
 export function toStartCommand(
@@ -90,7 +91,7 @@ export function toStartCommand(
   const directory = isRelative ? `./${cwd}` : (cwd ?? '');
   // These redirections continue the script's last line. The program gets its channel as 3 and 4.
   const channel = hasChannel ? ' 3<&5 4>&6 5<&- 6>&-' : ' 3>&- 4>&-';
-  return [...SHELL, '-c', close + SCRIPT + channel, 'sh', directory, ...argv];
+  return [...findShell(), '-c', close + SCRIPT + channel, 'sh', directory, ...argv];
 }
 
 /** Reads what the script has written to descriptor 3. */
@@ -106,7 +107,8 @@ export function parseStartFailure(report: string): StartFailure {
 }
 
 /** Part of util-linux and of BusyBox. */
-const SETPRIV = existsSync('/usr/bin/setpriv') ? '/usr/bin/setpriv' : '/bin/setpriv';
+const findSetpriv = (): string =>
+  existsSync('/usr/bin/setpriv') ? '/usr/bin/setpriv' : '/bin/setpriv';
 /** These make the C library load code or data, so they must not reach setpriv itself (ld.so(8)). */
 const LOADER_VARIABLE = /^(?:LD_|GCONV_|GLIBC_|MALLOC_|LOCPATH$|NLSPATH$)/;
 
@@ -125,7 +127,7 @@ export function withNoNewPrivileges(
   const loaderVariables = variables.filter(([name]) => LOADER_VARIABLE.test(name));
   const assignments = loaderVariables.map(([name, value]) => `${name}=${value}`);
   return {
-    command: [SETPRIV, '--no-new-privs', '/usr/bin/env', ...assignments, ...command],
+    command: [findSetpriv(), '--no-new-privs', '/usr/bin/env', ...assignments, ...command],
     environment: Object.fromEntries(
       variables.filter((variable) => !loaderVariables.includes(variable)),
     ),

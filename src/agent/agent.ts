@@ -12,6 +12,7 @@ import type { NodeView } from '../protocol/schemas/nodes.ts';
 import { pause, systemClock, waitAtMost } from '../shared/clock.ts';
 import { prepareThreadHeap } from '../shared/heap-size.ts';
 import type { Logger } from '../shared/logger.ts';
+import { listTrustedCas } from '../shared/trusted-cas.ts';
 import type { WorkerCloseOptions } from '../worker/options.ts';
 import type {
   EmbeddedPorts,
@@ -102,6 +103,7 @@ export class RunningAgent<Worker extends AgentWorker> {
         ...setup.manager,
         embedded,
         volumes: setup.volumes && resolvePath(setup.volumes),
+        cas: listTrustedCas(),
       } satisfies ThreadSetup,
       transferList: embedded === null ? [] : [embedded.calls, embedded.connections.port],
       // The application's flags, such as a loader for TypeScript, are not meant for the thread.

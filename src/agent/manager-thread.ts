@@ -3,10 +3,12 @@
  * holds the directory's lock. For an embedded agent without peers, it also holds the connection of
  * the worker.
  */
+
 import Module from 'node:module';
 import { type MessagePort, parentPort, workerData } from 'node:worker_threads';
 import { systemClock } from '../shared/clock.ts';
 import { useCompileCache } from '../shared/compile-cache.ts';
+import { adoptTrustedCas } from '../shared/trusted-cas.ts';
 import { createFinder } from './installed.ts';
 import type { ThreadSetup } from './messages.ts';
 import { keepChunks } from './preload-bundle.ts';
@@ -27,6 +29,7 @@ if (isBundled) {
 
 /** The imports come after `keepChunks`, so that they are loaded from memory. */
 async function run(): Promise<void> {
+  adoptTrustedCas(setup.cas);
   if (setup.embedded === null) (await import('../manager/heap-growth.ts')).limitHeapGrowth();
   const { AgentThread } = await import('./thread.ts');
   // In a thread, `exit` ends only the thread. That frees its locks.

@@ -1,8 +1,10 @@
 /** What an agent and the thread of its manager send to each other. */
+
 import type { MessagePort } from 'node:worker_threads';
 import { StorageError } from '../../storage/storage.ts';
 import type { ManagerOptions } from '../manager/options.ts';
 import type { LogLevel } from '../shared/logger.ts';
+import type { TrustedCas } from '../shared/trusted-cas.ts';
 import type { ThreadData } from '../worker/connection/thread.ts';
 import type { VolumeShare } from '../worker/volumes/volume-locks.ts';
 import type { AgentAccess } from './files.ts';
@@ -28,6 +30,8 @@ export interface ThreadSetup extends ManagerSetup {
   readonly embedded: EmbeddedPorts | null;
   /** The absolute directory for volumes, if the user has chosen one. */
   readonly volumes: string | undefined;
+  /** For notifications, the store for backups, and joins through a proxy. */
+  readonly cas: TrustedCas;
 }
 
 export interface ManagerInfo extends AgentAccess {

@@ -4,6 +4,7 @@ import { type MessagePort, parentPort } from 'node:worker_threads';
 import { must } from '../model/util/invariant.ts';
 import { QuorateError } from '../protocol/errors.ts';
 import { systemClock, type Timer } from '../shared/clock.ts';
+import { adoptTrustedCas } from '../shared/trusted-cas.ts';
 import type { ObjectStore } from './object-store.ts';
 import { S3Store } from './s3.ts';
 import type { StoreCall, StoreRequest, StoreResponse } from './threaded-store.ts';
@@ -25,6 +26,7 @@ const stores = new Map<number, OpenStore>();
 
 async function handle(id: number, storeId: number, call: StoreCall): Promise<unknown> {
   if (call.type === 'open') {
+    adoptTrustedCas(call.cas);
     const controller = new AbortController();
     const options = { ...call.options, signal: controller.signal };
     const store = new S3Store(call.address, call.credentials, options);

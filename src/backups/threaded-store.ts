@@ -9,6 +9,7 @@
 
 import { formatStore, type StoreAddress, type StoreCredentials } from '../model/backups/store.ts';
 import { type ErrorCode, QuorateError } from '../protocol/errors.ts';
+import { listTrustedCas, type TrustedCas } from '../shared/trusted-cas.ts';
 import type { ObjectStore, StoredObject, StoreOptions } from './object-store.ts';
 import { startS3Thread } from './start-s3-thread.ts';
 
@@ -21,6 +22,7 @@ export type StoreCall =
       readonly address: StoreAddress;
       readonly credentials: StoreCredentials;
       readonly options: Omit<StoreOptions, 'signal'>;
+      readonly cas: TrustedCas;
     }
   | { readonly type: 'call'; readonly method: PlainMethod; readonly args: readonly unknown[] }
   /** Gives the id of a new stream, or null if the object does not exist. */
@@ -135,7 +137,7 @@ export class ThreadedStore implements ObjectStore {
   ): Promise<ThreadedStore> {
     const store = new ThreadedStore(formatStore(address), signal);
     try {
-      await store.#request({ type: 'open', address, credentials, options });
+      await store.#request({ type: 'open', address, credentials, options, cas: listTrustedCas() });
       return store;
     } catch (error) {
       store.close();

@@ -1,7 +1,8 @@
 import type { PeerCertificate } from 'node:tls';
 import { parseCertificateSubject } from '../../protocol/certificate-subject.ts';
 import { QuorateError } from '../../protocol/errors.ts';
-import { parseToken } from '../../protocol/token.ts';
+import { hasSystemCa, parseToken } from '../../protocol/token.ts';
+import { getSystemContext } from '../../shared/trusted-cas.ts';
 import type { Redirect, TlsOptions, Trust } from '../transport/pool.ts';
 import { fetchCa } from './fetch-ca.ts';
 import { checkPlainHttp } from './plain-http.ts';
@@ -26,9 +27,9 @@ export function isManager(_host: string, certificate: PeerCertificate): Error | 
 
 /**
  * Trusts the CA that the token names, and gets its certificate from the first manager.
- * Without such a token, trusts the CAs of the system. A token for TLS is kept from an `http://`
- * address. `signal` ends the requests for that
- * certificate. With `isBackground`, those requests do not keep the process from ending.
+ * Without such a token, trusts the CAs of Node.js, and with a token from `--system-ca` also those
+ * of the system. A token for TLS is kept from an `http://` address. `signal` ends the requests for
+ * the CA's certificate. With `isBackground`, those requests do not keep the process from ending.
  */
 export function createTrust(
   token: string | undefined,
@@ -44,6 +45,7 @@ export function createTrust(
   return async (address) => {
     const refusal = checkPlainHttp(address, token);
     if (refusal !== null) throw refusal;
+    if (hasSystemCa(token)) return { secureContext: getSystemContext() };
     if (fingerprint === null) return {};
 
     if (caCertificate === null) {

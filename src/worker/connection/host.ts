@@ -1,7 +1,9 @@
 /** The other side of thread.ts: holds the connections of workers, and watches their main loop. */
+
 import type { Dial } from '../../protocol/worker-messages.ts';
 import { systemClock } from '../../shared/clock.ts';
 import { systemRandom } from '../../shared/random.ts';
+import { adoptTrustedCas, type TrustedCas } from '../../shared/trusted-cas.ts';
 import type { WorkerCredentials } from './keys.ts';
 import { watchMainLoop } from './main-loop.ts';
 import { ManagerConnections } from './manager-connections.ts';
@@ -52,7 +54,8 @@ export function hostConnections(data: ThreadData, openDialer: OpenDialer): void 
     { readonly connections: ManagerConnections; readonly dialer: ReturnType<OpenDialer> }
   >();
 
-  function open(worker: number, credentials: WorkerCredentials): void {
+  function open(worker: number, credentials: WorkerCredentials, cas: TrustedCas | null): void {
+    if (cas !== null) adoptTrustedCas(cas);
     blockedMs ??= watchMainLoop(data);
     const dialer = openDialer(credentials, (text) => emit(worker, { type: 'warning', text }));
     const options = {
@@ -69,7 +72,7 @@ export function hostConnections(data: ThreadData, openDialer: OpenDialer): void 
   port.on('message', (commands: readonly Envelope<ConnectionCommand | CredentialsCommand>[]) => {
     for (const [worker, command] of commands) {
       const hosted = workers.get(worker);
-      if (command.type === 'open') open(worker, command.credentials);
+      if (command.type === 'open') open(worker, command.credentials, command.cas);
       else if (command.type === 'token') hosted?.dialer.setToken(command.token);
       else hosted?.connections.handle(command);
 

@@ -11,8 +11,10 @@ import {
   receiveMessageOnPort,
   type Worker as Thread,
 } from 'node:worker_threads';
+import { pinsCa } from '../../protocol/token.ts';
 import { type Clock, systemClock, type Timer } from '../../shared/clock.ts';
 import { getProcessWide } from '../../shared/process-wide.ts';
+import { listTrustedCas, type TrustedCas } from '../../shared/trusted-cas.ts';
 import { startThread } from '../shared/assets.ts';
 import { blockLimit, IS_DEBUGGED } from '../shared/native-hang-limit.ts';
 import { ConnectionClient } from './client.ts';
@@ -54,7 +56,12 @@ export interface ThreadData {
 }
 /** Opens the connections of a worker, or replaces their token. */
 export type CredentialsCommand =
-  | { readonly type: 'open'; readonly credentials: WorkerCredentials }
+  | {
+      readonly type: 'open';
+      readonly credentials: WorkerCredentials;
+      /** Null if the worker does not need the CAs that the process trusts. */
+      readonly cas: TrustedCas | null;
+    }
   | { readonly type: 'token'; readonly token: string };
 /** A message with the number of its worker in this process. */
 export type Envelope<Message> = readonly [worker: number, message: Message];
@@ -129,7 +136,9 @@ function connect(
   const worker = ++lastWorker;
   ticking.workers++;
   if (ticking.workers === 1) tick();
-  post(channel, worker, { type: 'open', credentials });
+  const usesTls = managers.some((address) => address.startsWith('https:'));
+  const cas = usesTls && !pinsCa(credentials.token) ? listTrustedCas() : null;
+  post(channel, worker, { type: 'open', credentials, cas });
 
   const client = new ConnectionClient({
     managers,

@@ -7,32 +7,42 @@ import { createCa, issueCertificate } from '../../../src/manager/keys/certificat
 import { systemRandom } from '../../../src/shared/random.ts';
 import type { Test } from '../exact-tap.ts';
 
-/**
- * Starts a proxy that ends TLS in front of a port on loopback, and returns the proxy's address.
- * A running process cannot add a system CA, so certificates are not checked until the test ends.
- */
-export async function startTlsProxy(t: Test, port: number): Promise<string> {
+/** A certificate for 127.0.0.1, with its key and the certificate of its new CA. */
+export function createServerCertificate(): { cert: string; key: string; ca: string } {
   const { publicKey, privateKey: key } = generateKeyPairSync('ec', {
     namedCurve: 'P-256',
     publicKeyEncoding: { type: 'spki', format: 'pem' },
     privateKeyEncoding: { type: 'pkcs8', format: 'pem' },
   });
-  const cert = issueCertificate(systemRandom, createCa(systemRandom, 'proxy', Date.now(), null), {
+  const ca = createCa(systemRandom, 'proxy', Date.now(), null);
+  const cert = issueCertificate(systemRandom, ca, {
     holder: { clusterId: 'proxy', kind: 'manager', name: 'proxy', token: '' },
     publicKey,
     hosts: ['127.0.0.1'],
     nowMs: Date.now(),
   });
+  return { cert, key, ca: ca.certificate };
+}
 
+/** Starts a proxy that ends TLS in front of a port on loopback, and returns the proxy's address. */
+export async function startProxyWith(
+  t: Test,
+  port: number,
+  { cert, key }: { readonly cert: string; readonly key: string },
+): Promise<string> {
   const server = createServer({ cert, key }, (socket) =>
     pipeline(socket, connect(port, '127.0.0.1'), socket, () => {}),
   );
   await once(server.listen(0, '127.0.0.1'), 'listening');
+  t.teardown(() => void server.close());
+  return `https://127.0.0.1:${(server.address() as AddressInfo).port}`;
+}
+
+/** A running process cannot add a system CA, so certificates are not checked until the test ends. */
+export function startTlsProxy(t: Test, port: number): Promise<string> {
   process.env['NODE_TLS_REJECT_UNAUTHORIZED'] = '0';
   t.teardown(() => {
     delete process.env['NODE_TLS_REJECT_UNAUTHORIZED'];
-    server.close();
   });
-
-  return `https://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  return startProxyWith(t, port, createServerCertificate());
 }

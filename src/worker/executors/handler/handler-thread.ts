@@ -1,8 +1,10 @@
 /** The entry point of a handler thread (threads.ts). Runs one attempt at a time. */
+
 import { parentPort, workerData } from 'node:worker_threads';
 import type { Assignment } from '../../../protocol/schemas/workers.ts';
 import { sleep, systemClock } from '../../../shared/clock.ts';
 import type { Logger } from '../../../shared/logger.ts';
+import { adoptTrustedCas } from '../../../shared/trusted-cas.ts';
 import { describeThrown } from '../describe-thrown.ts';
 import { codedError } from '../errors.ts';
 import type { OutputStream } from '../exec/launcher.ts';
@@ -16,7 +18,7 @@ import { KeptRuns } from './kept-runs.ts';
 import { loadHandlers } from './load-handlers.ts';
 import { listNodeFlags, registerTsxInThread } from './register-tsx.ts';
 import { ATTEMPT_TAG, readOwnThreadId } from './thread-programs.ts';
-import type { CalledHook, ThreadCommand, ThreadEvent } from './threads.ts';
+import type { CalledHook, HandlerThreadData, ThreadCommand, ThreadEvent } from './threads.ts';
 
 /** The longest timer in Node.js. The main thread enforces limits by terminating this thread. */
 const NO_LIMIT_MS = 2 ** 31 - 1;
@@ -103,7 +105,8 @@ async function settleImports(): Promise<void> {
 async function serve(): Promise<void> {
   if (listNodeFlags().includes('--import')) await settleImports();
 
-  const module = workerData as string;
+  const { module, cas } = workerData as HandlerThreadData;
+  adoptTrustedCas(cas);
   await registerTsxInThread(module);
   const handlers = await loadHandlers(new URL(module));
   const executor = createHandlerExecutor({

@@ -10,6 +10,7 @@ import type { Assignment } from '../../../protocol/schemas/workers.ts';
 import type { Clock, Timer } from '../../../shared/clock.ts';
 import type { Logger, LogLevel } from '../../../shared/logger.ts';
 import { randomString, systemRandom } from '../../../shared/random.ts';
+import { listTrustedCas, type TrustedCas } from '../../../shared/trusted-cas.ts';
 import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../../resources/attempt-resources.ts';
 import { startThread } from '../../shared/assets.ts';
 import type { OutputStream } from '../exec/launcher.ts';
@@ -34,6 +35,12 @@ import type { HandlerInfo } from './describe.ts';
 import { GracePeriod } from './grace-period.ts';
 import { listNodeFlags } from './register-tsx.ts';
 import { killPrograms, listChildren } from './thread-programs.ts';
+
+export interface HandlerThreadData {
+  /** The URL of the module with the handlers. */
+  readonly module: string;
+  readonly cas: TrustedCas;
+}
 
 /** The messages to a handler thread and from it (handler-thread.ts). */
 export type ThreadCommand =
@@ -340,7 +347,7 @@ class HandlerThread {
     this.#logger = logger;
     this.#listener = listener;
     this.#thread = startThread('executors/handler/handler-thread.ts', {
-      workerData: module.href,
+      workerData: { module: module.href, cas: listTrustedCas() } satisfies HandlerThreadData,
       name: 'quorate-handlers',
       loadsImports,
     });

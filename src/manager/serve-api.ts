@@ -1,4 +1,5 @@
 /** The last stage of a manager's start: the ports of the API. */
+import type { AddressInfo } from 'node:net';
 import { getSocketPath } from '../client/transport/unix-socket.ts';
 import type { Authorizer } from './api/access/authorizer.ts';
 import { restrictToProxyPort } from './api/access/proxy-port.ts';
@@ -13,7 +14,8 @@ import { Readiness } from './replica/readiness.ts';
 import type { Replica } from './replica/replica.ts';
 import type { Endpoint } from './shared/config.ts';
 import { listenError } from './shared/listen-error.ts';
-import { createApiUsers } from './shared/local-users.ts';
+import { LocalToken } from './shared/local-token.ts';
+import { createApiUsers, type UserCheck } from './shared/local-users.ts';
 
 /** Creates the server of the API or, with `proxyPort`, the server for proxies that end TLS. */
 type HttpLoader = (proxyPort?: Endpoint) => Promise<HttpServer>;
@@ -31,7 +33,9 @@ export async function serveApi(
   const { config, lifecycle, logger } = context;
   const { gateway, local, metrics } = api;
   const socketPath = getSocketPath(config.at.api);
-  const loadHttp = createHttpLoader(context, replica, api);
+  const localUsers = createApiUsers(config, () => replica.state, context.clock);
+  const localToken = localUsers instanceof LocalToken ? localUsers : null;
+  const loadHttp = createHttpLoader(context, replica, api, localUsers);
   const cannotListen = (error: unknown): never => {
     throw listenError(error, 'the API', config.listen.api, '--listen');
   };
@@ -42,10 +46,12 @@ export async function serveApi(
       lifecycle.onStop(await serveOnDemand(socketPath, loadHttp, logger).catch(cannotListen));
     else {
       const server = await loadHttp();
+      lifecycle.onStop(() => localToken?.withdraw());
       lifecycle.onStop(() => server.close());
       // The code for metrics is loaded on demand. Load it before the port accepts requests.
       await metrics();
       apiAddress = await server.listen().catch(cannotListen);
+      localToken?.publish(server.app.addresses() as AddressInfo[]);
     }
 
     const { listenProxy } = config;
@@ -79,6 +85,7 @@ function createHttpLoader(
   { config, keyring, lifecycle, logger, clock, version }: ManagerContext,
   replica: Replica,
   { shared, gateway, metrics, servers }: Api,
+  localUsers: UserCheck | null,
 ): HttpLoader {
   const { authorizer, work } = shared;
   const health = createHealth(new Readiness(replica, clock), lifecycle);
@@ -96,7 +103,7 @@ function createHttpLoader(
         }
       : {
           authorizer,
-          localUsers: createApiUsers(config),
+          localUsers,
           hostCheck: new HostCheck(replica.members, config.allowHosts, {
             usesTls: keyring !== null,
           }),

@@ -11,6 +11,7 @@ import { PeerStore, recordBoot } from '../../storage/peer-book.ts';
 import { PAYLOAD_RANGE } from '../cluster/codec/records.ts';
 import { FinishedPreload } from '../cluster/state/restore.ts';
 import { backlogBytes } from '../cluster/state/usage.ts';
+import type { Versioned } from '../model/versions.ts';
 import { randomString, uuidBytes } from '../shared/random.ts';
 import type { ClusterIdentity } from './bootstrap/bootstrapper.ts';
 import { type ManagerContext, RetiredError } from './lifecycle.ts';
@@ -56,7 +57,7 @@ export async function startReplica(
   });
 
   const members = loadMembers(config, peerStore);
-  const transport = createPeerTransport(context, peerStore, members);
+  const transport = createPeerTransport(context, peerStore, members, () => replica.state);
   lifecycle.onStop(async () => {
     if (!running) await transport.close();
   });
@@ -75,7 +76,7 @@ export async function startReplica(
   await disk.start();
   lifecycle.onStop(() => disk.close());
 
-  const replica = new Replica({
+  const replica: Replica = new Replica({
     ...context,
     storage,
     preload,
@@ -169,6 +170,7 @@ function createPeerTransport(
   context: ManagerContext,
   peerStore: PeerStore,
   members: Members,
+  getState: () => Versioned,
 ): TcpTransport {
   const { config, keyring, lifecycle, logger, clock, random } = context;
   const { start, damage } = recordBoot(config.directory, (previous) =>
@@ -185,7 +187,7 @@ function createPeerTransport(
     members,
     listen: config.isAlone === true ? null : config.listen.peer,
     keys: keyring,
-    localUsers: createPeerUsers(config),
+    localUsers: createPeerUsers(config, getState, clock),
     bootStore: peerStore,
     onRetired: (code, textOfPeer) => {
       const isDiskRejected = code === 'diskRolledBack' || code === 'diskCopied';

@@ -170,6 +170,8 @@ export const RULES = {
   resultDates: 12,
   /** A rule of a task: a new step in the place of a finished step postpones the task. */
   renamedSteps: 12,
+  /** On macOS and Windows, a port without tokens or certificates requires its local token. */
+  localTokens: 12,
 } as const satisfies Record<string, number>;
 
 export type Rule = keyof typeof RULES;

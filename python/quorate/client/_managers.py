@@ -33,6 +33,7 @@ from urllib.parse import quote, urlencode, urlsplit
 from .._errors import QuorateError
 from .._json import encode_json
 from ._connections import Connections
+from ._local_tokens import find_local_headers
 from ._overlap import Copy, Overlap
 from ._payloads import with_payloads
 
@@ -429,7 +430,7 @@ class Managers:
             seconds += wait
         target = urlsplit(url).path + call.path + (f"?{urlencode(query)}" if query else "")
 
-        headers = dict(self._headers)
+        headers = {**self._headers, **find_local_headers(connection.sock)}
         if call.is_write:
             headers.update(self._stamp(call))
         if call.body:

@@ -1,4 +1,5 @@
 /** `quorate dev` runs a whole cluster on this machine, for trying things out. */
+
 import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
@@ -14,6 +15,7 @@ import { pluralize } from '../../model/text/counts.ts';
 import { shell } from '../../model/text/shell.ts';
 import type { ClusterView } from '../../protocol/schemas/cluster.ts';
 import { sleep, systemClock } from '../../shared/clock.ts';
+import { usesLocalTokens } from '../../shared/local-tokens.ts';
 import { locateModule } from '../../shared/package.ts';
 import { tryParseObject } from '../../shared/try-read.ts';
 import { currentContext } from '../../terminal/contexts.ts';
@@ -47,6 +49,7 @@ import {
 } from '../lib/processes/children.ts';
 import { formatOwnCommand, untilStopped } from '../lib/processes/lifetime.ts';
 import { formatAlert } from '../lib/text/describe.ts';
+import { formatCurl, formatDashboardHint, listTaskExamples } from '../lib/text/dev-hints.ts';
 
 interface Flags {
   managers: string;
@@ -67,20 +70,17 @@ const TASK_COUNTS_INTERVAL_MS = 3000;
 const LEADER_TIMEOUT_MS = 30_000;
 const PROGRAM = formatOwnCommand();
 
-/** The hints are for PowerShell on Windows, where workers run no programs. */
+const SAMPLE_HANDLERS = locateModule('src/cli/lib/sample-handlers.ts');
+
+/** The hints are for PowerShell on Windows. */
 const SHELL = isWindows
   ? {
       setManagers: (addresses: string) => `$env:QUORATE_MANAGERS = '${addresses}'`,
       kill: 'Stop-Process',
-      examples: [`${PROGRAM} run --handler sleep`],
     }
   : {
       setManagers: (addresses: string) => shell`export QUORATE_MANAGERS=${addresses}`,
       kill: 'kill -9',
-      examples: [
-        `${PROGRAM} run -- echo hello`,
-        `${PROGRAM} submit --handler sleep --input '{"ms":3000}' --wait`,
-      ],
     };
 
 export const command = (): Command =>
@@ -103,7 +103,7 @@ export const command = (): Command =>
       new Option(
         '--handlers <file>',
         'the module or Python file with the handlers that the workers will run',
-      ).default(locateModule('src/cli/lib/sample-handlers.ts'), 'a few sample handlers'),
+      ).default(SAMPLE_HANDLERS, 'a few sample handlers'),
     )
     .option('--secrets <directory>', 'a directory with a file for each secret that tasks may use')
     .addOption(
@@ -231,9 +231,10 @@ class DevCluster {
     this.#reportLeader(view, systemClock.nowMs() - this.#startedAt);
 
     await this.#startWorkers(workers, addresses);
+    const handlers = (await this.#workers[0]?.ready)?.['handlers'] as string[] | undefined;
     if (this.#ending) return;
 
-    this.#printUsage(members);
+    this.#printUsage(members, handlers ?? null);
     void this.#watch(this.#client, view);
 
     if (this.#flags.demo !== true) return;
@@ -356,7 +357,8 @@ class DevCluster {
     );
   }
 
-  #printUsage(members: readonly LocalManager[]): void {
+  /** `handlers` has the names of the workers' handlers, or is null if there are no workers. */
+  #printUsage(members: readonly LocalManager[], handlers: readonly string[] | null): void {
     const addresses = members.map((member) => member.address).join(',');
     this.report(
       'ready',
@@ -377,9 +379,13 @@ class DevCluster {
       !findLocalAgents().some(isServing);
     const exportHint = isFoundByDefault ? '' : `\n  ${SHELL.setManagers(addresses)}`;
 
+    const address = members[0]?.address ?? '';
+    const needsToken = usesLocalTokens && this.#flags.insecure !== true;
+    const dashboard = formatDashboardHint(address, needsToken);
+
     if (this.#flags.demo === true) {
       print(`
-Open the dashboard: ${members[0]?.address ?? ''}
+Open the dashboard: ${dashboard}
 The cluster fills within a few seconds. Then try to find out:
   Why is mail late?
   Which node is broken?
@@ -390,12 +396,16 @@ Kill a manager (${SHELL.kill} PID) and watch; each of them serves the dashboard.
 `);
       return;
     }
+
+    const commands = [
+      `${PROGRAM} status`,
+      ...listTaskExamples(handlers, this.#flags.handlers === SAMPLE_HANDLERS),
+      formatCurl(address, needsToken),
+    ];
     print(`
 Talk to it from another terminal:${exportHint}
-  ${PROGRAM} status
-  ${SHELL.examples.join('\n  ')}
-  curl ${members[0]?.address ?? ''}/v1/cluster
-Or look at it in a browser: ${members[0]?.address ?? ''}
+  ${commands.join('\n  ')}
+Or look at it in a browser: ${dashboard}
 Kill a manager (${SHELL.kill} PID) and watch. Ctrl-C ends everything.
 `);
   }

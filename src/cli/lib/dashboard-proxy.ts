@@ -8,7 +8,7 @@ import {
   type ServerResponse,
 } from 'node:http';
 import { request as secureRequest } from 'node:https';
-import type { AddressInfo } from 'node:net';
+import type { AddressInfo, Socket } from 'node:net';
 import { createTrust, type Trust } from '../../client/access/trust.ts';
 import { getSocketPath, toRequestOptions } from '../../client/transport/unix-socket.ts';
 import {
@@ -24,6 +24,7 @@ import type { Route } from '../../protocol/routes/route.ts';
 import { routes } from '../../protocol/routes.ts';
 import { bearer, loginHeader } from '../../protocol/token.ts';
 import { systemClock } from '../../shared/clock.ts';
+import { addLocalToken } from '../../shared/local-tokens.ts';
 import { randomString, systemRandom } from '../../shared/random.ts';
 import type { Credentials } from '../../terminal/token-file.ts';
 
@@ -113,6 +114,10 @@ export class DashboardProxy {
     return `127.0.0.1:${(this.#server.address() as AddressInfo).port}`;
   }
 
+  #isLoggedIn({ headers }: IncomingMessage): boolean {
+    return headers.authorization === loginHeader(this.#credential);
+  }
+
   async #serve(request: IncomingMessage, reply: ServerResponse): Promise<void> {
     const { url = '/', method, headers } = request;
     // A foreign page could point its own host name at 127.0.0.1 (DNS rebinding).
@@ -127,7 +132,7 @@ export class DashboardProxy {
 
     const isRoute = (route: Route): boolean => method === route.method && url === route.path;
     if (isRoute(routes.createLogin)) return this.#logIn(headers.authorization ?? '', reply);
-    const isLoggedIn = headers.authorization === loginHeader(this.#credential);
+    const isLoggedIn = this.#isLoggedIn(request);
     // A mistyped address gets the first page, which then says that there is no such view.
     const isMistyped = asksForPage(method ?? '', url, headers.accept) && !isPageFile(url);
     if (isMistyped) request.url = '/';
@@ -227,7 +232,7 @@ export class DashboardProxy {
       path: request.url,
       headers,
     });
-    return this.#exchange(upstream, target, body, reply);
+    return this.#exchange(upstream, target, body, reply, this.#isLoggedIn(request));
   }
 
   /**
@@ -238,6 +243,7 @@ export class DashboardProxy {
     target: URL,
     body: Buffer,
     reply: ServerResponse,
+    isLoggedIn: boolean,
   ): Promise<Failure | null> {
     const connectEvent = target.protocol === 'https:' ? 'secureConnect' : 'connect';
     return new Promise((resolve) => {
@@ -245,15 +251,16 @@ export class DashboardProxy {
       const timer = systemClock.after(HEADERS_MS, () =>
         upstream.destroy(new Error(`no response within ${HEADERS_MS} ms`)),
       );
-      const send = (): void => {
+      const send = (socket: Socket): void => {
+        if (isLoggedIn) addLocalToken(upstream, socket);
         const refusal = this.#credentials.checkServer?.(target.origin) ?? null;
         wasSent = refusal === null;
         if (refusal === null) upstream.end(body);
         else upstream.destroy(new Error(refusal));
       };
       upstream.on('socket', (socket) => {
-        if (socket.connecting) socket.once(connectEvent, send);
-        else send();
+        if (socket.connecting) socket.once(connectEvent, () => send(socket));
+        else send(socket);
       });
 
       upstream.on('response', (response) => {

@@ -15,6 +15,7 @@ import {
 import { bearer } from '../../protocol/token.ts';
 import type { RequestOptions, RequestResult } from '../../protocol/transport.ts';
 import { type Clock, systemClock, type Timer } from '../../shared/clock.ts';
+import { endWithLocalToken } from '../../shared/local-tokens.ts';
 import { createTrust } from '../access/trust.ts';
 import { LocalTransport } from './local.ts';
 import { HttpTransport, MAX_RESPONSE_BYTES } from './transport.ts';
@@ -138,7 +139,7 @@ export class SubmitTransport extends HttpTransport {
       perMessageDeflate: false,
       maxPayload: MAX_RESPONSE_BYTES,
       handshakeTimeout: MAX_IDLE_MS,
-      finishRequest: (request) => request.once('socket', (tcp) => tcp.unref()).end(),
+      finishRequest: (request) => endWithLocalToken(request.once('socket', (tcp) => tcp.unref())),
     });
 
     webSocket.on('error', () => webSocket.terminate());

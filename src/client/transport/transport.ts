@@ -31,6 +31,7 @@ import type {
 } from '../../protocol/transport.ts';
 import { type Clock, systemClock } from '../../shared/clock.ts';
 import { hostNames } from '../../shared/host-names.ts';
+import { endWithLocalToken } from '../../shared/local-tokens.ts';
 import { decodeToValues, decodeValue } from '../../shared/payload.ts';
 import { parseDurationOption } from '../duration.ts';
 import { LineQueue } from './line-queue.ts';
@@ -398,7 +399,7 @@ export class HttpTransport implements Transport {
     if (options.maxLogBytes !== undefined) headers[LOG_BYTES_HEADER] = options.maxLogBytes;
     if (options.stamp !== undefined) Object.assign(headers, toStampHeaders(options.stamp));
 
-    return httpRequest({ agent, method, path: target, headers }).end(body);
+    return endWithLocalToken(httpRequest({ agent, method, path: target, headers }), body);
   }
 
   protected getOrCreatePool(address: string, kind: PoolKind, patience = ''): ConnectionPool {

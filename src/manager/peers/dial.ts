@@ -4,6 +4,7 @@ import type { ServerId } from '../../../raft/ids.ts';
 import type { Timer } from '../../shared/clock.ts';
 import { parseEndpoint } from '../../shared/endpoint.ts';
 import { hostNames } from '../../shared/host-names.ts';
+import { readLocalToken, usesLocalTokens } from '../../shared/local-tokens.ts';
 import { type Endpoint, formatEndpoint } from '../shared/config.ts';
 import { checkPeer } from './check-peer.ts';
 import { PeerConnection } from './connection.ts';
@@ -48,15 +49,22 @@ export function dial(
   const endpoint = parseEndpoint(context.members.getAddresses(to)?.peer ?? '');
   if (endpoint === null) return null;
 
-  const { connection } = new OutgoingConnection(context, to, endpoint, events);
-  const hello: Hello = { ...context.handshake(), purpose, to };
-  connection.write('hello', [encodeJson(hello)]);
+  const { connection, socket } = new OutgoingConnection(context, to, endpoint, events);
+  const greet = (localToken?: string): void => {
+    const hello: Hello = { ...context.handshake(), purpose, to, localToken };
+    connection.write('hello', [encodeJson(hello)]);
+  };
+
+  if (usesLocalTokens && context.keys === null)
+    socket.once('connect', () => greet(readLocalToken(socket)));
+  else greet();
   return connection;
 }
 
 /** Waits for the peer's answer to the hello, and passes all later frames on to `events`. */
 class OutgoingConnection {
   readonly connection: PeerConnection;
+  readonly socket: Socket;
   readonly #context: PeerContext;
   readonly #to: ServerId;
   readonly #endpoint: Endpoint;
@@ -80,10 +88,10 @@ class OutgoingConnection {
     this.#events = events;
 
     this.#ipAddresses = isIP(endpoint.host) === 0 ? null : [];
-    const socket = this.#openSocket().on('lookup', (error, address) => {
+    this.socket = this.#openSocket().on('lookup', (error, address) => {
       this.#ipAddresses = error ? [] : [...(this.#ipAddresses ?? []), address];
     });
-    this.connection = new PeerConnection(socket, {
+    this.connection = new PeerConnection(this.socket, {
       frame: (type, payload) => this.#onFrame(type, payload),
       fault: (fault) => this.#onFault(fault),
       closed: (reason) => this.#onClosed(reason),

@@ -36,6 +36,8 @@ export interface Handshake {
 export interface Hello extends Handshake {
   readonly purpose: ConnectionPurpose;
   readonly to: ServerId;
+  /** Only on macOS and Windows, without TLS (shared/local-tokens.ts). */
+  readonly localToken?: string | undefined;
 }
 
 export type RejectionCode =
@@ -181,7 +183,8 @@ export function decodeHello(payload: Uint8Array): Hello | null {
   const to = asServer(raw?.to);
   if (handshake === null || to === null) return null;
   if (raw?.purpose !== 'messages' && raw?.purpose !== 'snapshot') return null;
-  return { ...handshake, purpose: raw.purpose, to };
+  const localToken = asShortString(raw.localToken);
+  return { ...handshake, purpose: raw.purpose, to, ...(localToken !== null && { localToken }) };
 }
 
 /** Managers share the newest boot that they have seen of each server. */

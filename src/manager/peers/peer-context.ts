@@ -3,6 +3,7 @@ import type { Clock } from '../../shared/clock.ts';
 import type { Logger } from '../../shared/logger.ts';
 import type { Random } from '../../shared/random.ts';
 import type { Members } from '../membership/known-managers.ts';
+import type { LocalToken } from '../shared/local-token.ts';
 import type { LocalUsers } from '../shared/local-users.ts';
 import type { LimitedLog } from '../shared/log-limit.ts';
 import type { PeerConnection } from './connection.ts';
@@ -64,7 +65,7 @@ export interface PeerContext {
   /** Null for plain TCP. */
   readonly keys: PeerKeys | null;
   /** Says which users of this machine may connect over plain TCP. Null if anybody may. */
-  readonly localUsers: LocalUsers | null;
+  readonly localUsers: LocalUsers | LocalToken | null;
   /** Called if another manager says that this disk is no longer a member of the cluster. */
   onRetired(code: FatalCode, text: string): void;
   readonly events: TransportEvents;

@@ -20,6 +20,8 @@ import type { ServerId } from '../../../raft/ids.ts';
 import type { Message } from '../../../raft/message.ts';
 import type { Timer } from '../../shared/clock.ts';
 import type { Endpoint } from '../shared/config.ts';
+import { LocalToken } from '../shared/local-token.ts';
+import { LocalUsers } from '../shared/local-users.ts';
 import { checkPeer, type Rejection, recordBoots } from './check-peer.ts';
 import { PeerConnection } from './connection.ts';
 import { FrameProgress } from './frame-progress.ts';
@@ -130,15 +132,18 @@ export class PeerServer {
     );
 
     const bound = this.#server.address() as AddressInfo | null;
+    if (bound !== null) this.#localToken?.publish([bound]);
     return bound === null ? { host, port } : { host: bound.address, port: bound.port };
   }
 
   /** Stops accepting connections. The owner of `context.connections` closes the open ones. */
   close(): Promise<void> {
     this.#closing = true;
-    return new Promise((resolve) => {
+    const closed = new Promise<void>((resolve) => {
       this.#server.close(() => resolve());
     });
+    this.#localToken?.withdraw();
+    return closed;
   }
 
   /** Disconnects a peer. It receives the reason when it reconnects. */
@@ -150,7 +155,9 @@ export class PeerServer {
   /** Nothing is read from the socket until its user is known. */
   async #acceptPlain(socket: Socket): Promise<void> {
     socket.on('error', () => socket.destroy());
-    const userRejection = await this.#context.localUsers?.admit(socket).then(
+    const { localUsers } = this.#context;
+    const users = localUsers instanceof LocalUsers ? localUsers : null;
+    const userRejection = await users?.admit(socket).then(
       () => null,
       ({ message }: Error): Rejection => ['otherUser', message],
     );
@@ -217,7 +224,8 @@ export class PeerServer {
       this.#reject(connection, 'badHello', 'the handshake is invalid');
       return;
     }
-    const rejection = incoming.userRejection ?? this.#checkHello(socket, hello);
+    const rejection =
+      incoming.userRejection ?? this.#checkLocalToken(hello) ?? this.#checkHello(socket, hello);
     if (rejection !== null) {
       this.#reject(connection, ...rejection);
       return;
@@ -233,6 +241,19 @@ export class PeerServer {
         purpose === 'snapshot' ? new SnapshotReceiver(this.#context, serverId, connection) : null,
     };
     this.#onPeer(serverId);
+  }
+
+  #checkLocalToken({ localToken }: Hello): Rejection | null {
+    if (this.#localToken?.accepts(localToken) ?? true) return null;
+    return [
+      'otherUser',
+      'this manager admits only managers that can read its token in ~/.quorate/tokens. Run all managers as one user with one HOME, or start them with --tls, or with --insecure to trust every user',
+    ];
+  }
+
+  get #localToken(): LocalToken | null {
+    const { localUsers } = this.#context;
+    return localUsers instanceof LocalToken ? localUsers : null;
   }
 
   #dispatch(

@@ -19,6 +19,8 @@ import {
 } from '../../protocol/worker-messages.ts';
 import { systemClock } from '../../shared/clock.ts';
 import { hostNames } from '../../shared/host-names.ts';
+import { endWithLocalToken } from '../../shared/local-tokens.ts';
+import { getSystemContext } from '../../shared/trusted-cas.ts';
 import { tryParseObject } from '../../shared/try-read.ts';
 import type { OpenDialer } from './host.ts';
 import { WorkerKeys } from './keys.ts';
@@ -108,7 +110,8 @@ function createNodeTokenDialer(token: NodeToken): Dial {
 
     return openWith(token.authorize(address), address, events, (authorization) => {
       const onRejected = (code: Problem['code']) => token.onRejected(authorization, code);
-      return open(address, cluster, { authorization }, { ...events, onRejected, onClosed });
+      const tls = { secureContext: getSystemContext() };
+      return open(address, cluster, { authorization, tls }, { ...events, onRejected, onClosed });
     });
   };
 }
@@ -159,9 +162,11 @@ function open(
     maxPayload: MAX_MESSAGE_BYTES,
     // Report the TCP connection as soon as it stands, before the handshakes of TLS and WebSocket.
     finishRequest: (request) =>
-      request
-        .once('socket', (tcp) => (path === null ? tcp.once('connect', onAccepted) : onAccepted()))
-        .end(),
+      endWithLocalToken(
+        request.once('socket', (tcp) =>
+          path === null ? tcp.once('connect', onAccepted) : onAccepted(),
+        ),
+      ),
     ...(authorization === null ? {} : { headers: { authorization } }),
   });
 

@@ -54,6 +54,7 @@ export const RULES_OUTSIDE_APPLY: Partial<Record<Rule, string>> = {
   sharedErrors: 'test/unit/cluster/codec/task-record.test.ts',
   queueControlGrants: 'test/integration/manager/access/queue-control.test.ts',
   resultDates: 'test/integration/sdk/steps/result-dates.test.ts',
+  localTokens: 'test/unit/manager/shared/local-token.test.ts',
   zstdPayloads: 'test/integration/manager/api/zstd.test.ts',
 };
 

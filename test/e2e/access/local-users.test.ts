@@ -1,10 +1,12 @@
 /** What another user of the machine gets from managers without tokens. */
-import { execFile } from 'node:child_process';
+
+import { execFile, execFileSync } from 'node:child_process';
 import { promisify } from 'node:util';
 import { PREAMBLE } from '../../../src/manager/peers/frames.ts';
 import { encodeJson } from '../../../src/manager/peers/handshake.ts';
 import { SOCKETS } from '../../../src/protocol/submit-socket.ts';
 import { WORKER_CONNECT_PATH } from '../../../src/protocol/worker-messages.ts';
+import type { Logger } from '../../../src/shared/logger.ts';
 import { isLinux } from '../../../system/platform.ts';
 import t from '../../support/exact-tap.ts';
 import { InProcessCluster, tasks } from '../../support/manager/in-process-cluster.ts';
@@ -59,7 +61,7 @@ const PRIVATE = [
 const OPEN = ['/healthz', '/readyz', '/metrics', '/v1/prometheus/targets', '/v1/discovery/traefik'];
 
 /** A well-formed handshake of a manager that the cluster does not know. */
-async function greetAsNobody(cluster: InProcessCluster): Promise<string | undefined> {
+function createHello(cluster: InProcessCluster): string {
   const { config, replica } = cluster.at(1);
   const hello = {
     clusterId: 'another',
@@ -72,8 +74,11 @@ async function greetAsNobody(cluster: InProcessCluster): Promise<string | undefi
     purpose: 'messages',
     to: 1,
   };
-  const bytes = Buffer.concat([PREAMBLE, frame('hello', encodeJson(hello))]);
-  const [response = ''] = await sendAsNobody(cluster.portsOf(1).peer, [bytes.toString('latin1')]);
+  return Buffer.concat([PREAMBLE, frame('hello', encodeJson(hello))]).toString('latin1');
+}
+
+async function greetAsNobody(cluster: InProcessCluster): Promise<string | undefined> {
+  const [response = ''] = await sendAsNobody(cluster.portsOf(1).peer, [createHello(cluster)]);
   return /"code":"(\w+)"/.exec(response)?.[1];
 }
 
@@ -106,6 +111,29 @@ t.test('monitoring stays open, and hanging up does not pass for root', NEEDS_ROO
   await sendAsNobody(api, submits, true);
   await cluster.submit(1, tasks('last', 1));
   t.equal(cluster.at(1).replica.state.counts.pending, 2);
+});
+
+t.test('a peer that has hung up is not taken for another user', NEEDS_ROOT, async (t) => {
+  const cluster = await InProcessCluster.create(t, 1);
+  const lines: string[] = [];
+  const logger: Logger = {
+    log: (...record) => lines.push(JSON.stringify(record)),
+    child: () => logger,
+  };
+  await cluster.start(1, {}, { logger: () => logger });
+
+  // This process is blocked meanwhile, so the manager finds a connection that is already closed.
+  const hello = createHello(cluster);
+  const input = { port: cluster.portsOf(1).peer, messages: [hello], hangsUp: true };
+  const asOwner = CALLER.replace(/process\.setuid.*/, '');
+  execFileSync(process.execPath, ['-e', asOwner, JSON.stringify(input)]);
+
+  // Connections are looked up in their order, and only the first rejection of a kind is logged.
+  t.equal(await greetAsNobody(cluster), 'otherUser');
+  t.match(
+    lines.filter((line) => line.includes('otherUser')),
+    [/the user 65534/],
+  );
 });
 
 t.test("a burst of the owner's connections is admitted", NEEDS_ROOT, async (t) => {

@@ -5,7 +5,7 @@ import type { RequiredRole } from '../../../model/access/permissions.ts';
 import { QuorateError } from '../../../protocol/errors.ts';
 import type { Route } from '../../../protocol/routes/route.ts';
 import { type RouteName, routes } from '../../../protocol/routes.ts';
-import type { LocalUsers } from '../../shared/local-users.ts';
+import type { UserCheck } from '../../shared/local-users.ts';
 import { ANONYMOUS, type Caller } from '../../shared/roles.ts';
 import type { AccessRule, Admission } from '../access/authorizer.ts';
 import { MIN_HELD_BYTES } from './body-budget.ts';
@@ -55,8 +55,8 @@ export function admitRequests(app: FastifyInstance, authorizer: Admission | null
 /** Other users of the machine, such as that of Prometheus, may call the routes with these roles. */
 const ROLES_OF_OTHER_USERS: readonly RequiredRole[] = ['anybody', 'metrics'];
 
-/** For a manager without tokens. PERF: the user is looked up only once for each connection. */
-export function admitLocalUsers(app: FastifyInstance, users: LocalUsers): void {
+/** For a manager without tokens. PERF: a connection that is known costs no promise. */
+export function admitLocalUsers(app: FastifyInstance, users: UserCheck): void {
   app.addHook('onRequest', (request, reply, done) => {
     const { socket } = request.raw;
     if (users.knows(socket) || ROLES_OF_OTHER_USERS.includes(getAccessRule(request).role)) {
@@ -64,7 +64,7 @@ export function admitLocalUsers(app: FastifyInstance, users: LocalUsers): void {
       return;
     }
 
-    users.admit(socket).then(
+    users.admit(socket, request.headers).then(
       () => done(),
       (error: Error) => {
         closeIfBodyIsLarge(reply);

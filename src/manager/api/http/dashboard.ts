@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import { readFileSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import type { FastifyInstance, FastifyReply } from 'fastify';
@@ -77,10 +77,15 @@ export function sendNotFoundPage(reply: FastifyReply): void {
   void reply.code(404).headers(headers).send(page);
 }
 
+const locateAsset = (file: string): string => join(packageRoot(), 'dist/src/dashboard', file);
+
+/** False in a clone that runs its sources, until `make build` has run. */
+export const isDashboardBuilt = (): boolean => existsSync(locateAsset('index.html'));
+
 /** Reads a file of the build of src/dashboard. */
 function readAsset(file: string): Buffer {
   try {
-    return readFileSync(join(packageRoot(), 'dist/src/dashboard', file));
+    return readFileSync(locateAsset(file));
   } catch (error) {
     throw new QuorateError(
       'routeNotFound',

@@ -16,7 +16,7 @@ import { FORWARDED_HEADER } from '../../../protocol/routes.ts';
 import { type Clock, sleep } from '../../../shared/clock.ts';
 import type { Logger } from '../../../shared/logger.ts';
 import { type Endpoint, formatEndpoint, type Limits } from '../../shared/config.ts';
-import type { LocalUsers } from '../../shared/local-users.ts';
+import type { UserCheck } from '../../shared/local-users.ts';
 import { LimitedLog } from '../../shared/log-limit.ts';
 import { reauthorizePeriodically } from '../access/reauthorize.ts';
 import type { LocalServerOptions } from '../local.ts';
@@ -46,7 +46,7 @@ export interface HttpOptions extends LocalServerOptions, OperationsOptions {
   readonly tls?: ServerTls | null;
   readonly hostCheck: Pick<HostCheck, 'check'>;
   /** Missing or null if the users of this machine are not told apart. */
-  readonly localUsers?: LocalUsers | null;
+  readonly localUsers?: UserCheck | null;
   readonly listen: Endpoint;
   /** Whether this is the port for proxies, to which no manager forwards a call. */
   readonly isForProxies?: boolean;

@@ -19,6 +19,7 @@ import {
   type SocketRoute,
 } from '../../../protocol/submit-socket.ts';
 import type { Clock, Timer } from '../../../shared/clock.ts';
+import { LOCAL_TOKEN_HEADER } from '../../../shared/local-tokens.ts';
 import { reauthorizePeriodically } from '../access/reauthorize.ts';
 import { LocalServer, type LocalServerOptions } from '../local.ts';
 import { MIN_HELD_BYTES } from './body-budget.ts';
@@ -42,6 +43,7 @@ const SDK_HEADERS: ReadonlySet<string> = new Set([
   'content-length',
   'content-type',
   'authorization',
+  LOCAL_TOKEN_HEADER,
   PAYLOADS_HEADER,
   ZSTD_HEADER,
   TIMEOUT_HEADER,

@@ -9,7 +9,7 @@ import {
   WORKER_CONNECT_PATH,
 } from '../../../protocol/worker-messages.ts';
 import type { WorkQueue } from '../../overload/work-queue.ts';
-import type { LocalUsers } from '../../shared/local-users.ts';
+import type { UserCheck } from '../../shared/local-users.ts';
 import type { Caller } from '../../shared/roles.ts';
 import type { AccessRule, Admission } from '../access/authorizer.ts';
 import { writeProblem } from '../http/errors.ts';
@@ -25,7 +25,7 @@ export interface UpgradeOptions {
   readonly hostCheck: Pick<HostCheck, 'check'>;
   readonly authorizer: Admission | null;
   /** Missing or null if the users of this machine are not told apart. */
-  readonly localUsers?: LocalUsers | null;
+  readonly localUsers?: UserCheck | null;
   readonly work: WorkQueue;
   readonly maxMessageBytes: number;
   /** Takes the WebSockets of clients. Missing or null if this port has none. */
@@ -67,7 +67,7 @@ export function acceptWorkerConnections(
     }
 
     const upgrade = async (): Promise<void> => {
-      await localUsers?.admit(request.socket);
+      await localUsers?.admit(request.socket, request.headers);
       if (isSubmitSocket) await submitSockets.accept(route, request, head);
       else open(request, socket, head, await admitWorker(request));
     };

@@ -39,7 +39,8 @@ export class TaskChanges<Name extends string, Work extends AnyWork> extends Task
    * `run` passes `unlessJoined` when its signal aborts. That option leaves the task of the `run`
    * unchanged if another caller has submitted the same id or unique key.
    * @throws QuorateError taskNotFound; taskFinished if the task has already succeeded or failed.
-   * Cancelling a task twice is not an error.
+   * Cancelling a task twice is not an error, but if the task has ended with its undoing outstanding,
+   * the cancel begins that undoing, even after a child's irreversible step.
    */
   async cancel(
     id: string,

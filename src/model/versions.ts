@@ -172,6 +172,10 @@ export const RULES = {
   renamedSteps: 12,
   /** On macOS and Windows, a port without tokens or certificates requires its local token. */
   localTokens: 12,
+  /** A rule of a task: an irreversible step runs alone, after the `undo` of one that has failed. */
+  irreversibleAlone: 12,
+  /** A rule of a task: a descendant's irreversible work keeps it from being undone (`undoHeldBy`). */
+  undoHeldByDescendants: 12,
 } as const satisfies Record<string, number>;
 
 export type Rule = keyof typeof RULES;

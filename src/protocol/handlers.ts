@@ -81,8 +81,14 @@ export interface StepOptions<Value = unknown> {
    * that the task has begun so far will be undone. A cancel or a deadline does not abort the step's
    * `signal`. If the step fails or has not begun, the task is undone as usual.
    *
+   * The step runs alone. It waits for the task's other steps, and does not start if the handler has
+   * thrown by then. It cannot see a step that is still queued behind a limiter. Beside running
+   * children, it fails the task with `invalidStep`.
+   *
    * A step that fails may still have had its effect. So if other steps have an `undo`, this step
-   * needs one too. That `undo` runs first, and can throw to prevent the others, or can be empty.
+   * needs one too. That `undo` runs first, and can throw to prevent the others, or can be empty. It
+   * also runs before the next irreversible step. If it then takes over five seconds, that next step
+   * throws a `SuspendedError` to release its locks, and begins in the task's next run.
    * @beta This is a preview, which is less proven than the rest of Quorate.
    */
   readonly irreversible?: boolean;

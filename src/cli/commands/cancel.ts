@@ -1,5 +1,6 @@
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.ts';
+import { shell } from '../../model/text/shell.ts';
 import { must } from '../../model/util/invariant.ts';
 import { MAX_BULK_IDS } from '../../protocol/routes/tasks.ts';
 import type { TaskView } from '../../protocol/schemas/tasks.ts';
@@ -65,16 +66,21 @@ async function cancelTogether(client: Client, taskIds: string[], flags: Flags): 
 
 /**
  * PERF: the snapshots of many tasks share a request. Any task that is not plainly cancelled gets its
- * own cancel, which reports an error, or begins an undoing that is outstanding.
+ * own cancel, which reports an error, or begins an undoing that is outstanding. But the batch may
+ * have just cancelled a task whose child has shipped, and a second cancel would refund that order.
  */
 async function confirmOrCancel(client: Client, taskId: string, flags: Flags): Promise<TaskView> {
   const task = await tryRead(client.getSnapshot(taskId));
   const isDone = task?.state === 'cancelled' && task.undo !== 'outstanding';
-  return isDone ? task : cancelOne(client, taskId, flags);
+  const isStopping = task?.finishedAt === null && task.cancelRequested && !flags.force;
+  if (task && (isDone || isStopping || task.undoHeldBy !== undefined)) return task;
+  return cancelOne(client, taskId, flags);
 }
 
 function formatOutcome(task: TaskView): string {
   const line = `${task.id}  ${colorizeState(task.state)}`;
+  if (task.undoHeldBy !== undefined)
+    return `${line} (not undone, because of ${task.undoHeldBy}. To undo it all the same: ${shell`quorate cancel ${task.id}`})`;
   return task.finishedAt === null ? `${line} (${explainDelay(task)})` : line;
 }
 

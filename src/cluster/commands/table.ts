@@ -123,11 +123,12 @@ const COMMANDS: {
     grows: true,
   },
   cancel: {
-    apply(context, { taskId, reason, force, unlessStarted, unlessJoined }) {
+    apply(context, command) {
+      const { taskId, reason, force, unlessStarted, unlessJoined } = command;
       if (unlessJoined && isJoined(context.state, taskId))
         return { code: 'stale', reason: `another caller has joined task ${taskId}` };
       if (unlessStarted) return cancelUnlessStarted(context, taskId, reason);
-      const undone = force ? null : undoFinished(context, taskId, reason);
+      const undone = force ? null : undoFinished(context, command);
       return undone ?? cancel(context, taskId, reason, { force });
     },
     subject: task,

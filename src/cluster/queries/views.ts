@@ -7,7 +7,7 @@
 import type { TaskId } from '../../model/ids.ts';
 import { NODE_SPEC, type Node } from '../../model/node.ts';
 import { type PendingReason, queueOf } from '../../model/queue.ts';
-import { getUndoState, type UndoState } from '../../model/steps/undo.ts';
+import { findUndoHolder, getUndoState, type UndoState } from '../../model/steps/undo.ts';
 import {
   type Attempt,
   type AttemptResult,
@@ -125,6 +125,8 @@ export interface TaskSnapshot extends TaskSpecOptions, StatusView, LinksView {
   scheduleId?: string;
   /** Only a task that is being undone, is undone or should be undone has it. */
   undo?: UndoState;
+  /** Only a task whose outstanding undoing waits for a decision has it. */
+  undoHeldBy?: TaskId;
   /** Only a job that was preempted has it. */
   preemption?: { by: Preemptor | null; epoch: number; count: number };
   /**
@@ -187,6 +189,8 @@ export function taskView(task: FullTask, readPayload: PayloadReader): TaskSnapsh
   }
   const undo = getUndoState(task);
   if (undo !== null) view.undo = undo;
+  const undoHeldBy = findUndoHolder(task);
+  if (undoHeldBy !== undefined) view.undoHeldBy = undoHeldBy;
   if (task.options.scheduleId !== '') view.scheduleId = task.options.scheduleId;
   return task.own.links === null ? view : Object.assign(view, linksView(task, getCause(task)));
 }

@@ -315,6 +315,7 @@ export function statusBytes(status: TaskStatus): number {
   if (status.history?.onceSteps) bytes += valueBytes(status.history.onceSteps);
   if (status.history?.abortedChildren) bytes += valueBytes(status.history.abortedChildren);
   if (status.history?.undoneChildren) bytes += valueBytes(status.history.undoneChildren);
+  if (status.history?.undoHeldBy) bytes += textBytes(status.history.undoHeldBy);
   if (status.creator !== null) bytes += valueBytes(status.creator);
   if (revocation !== null) bytes += PROPERTY_BYTES + valueBytes(revocation.reason);
 

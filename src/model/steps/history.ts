@@ -58,7 +58,8 @@ export const FOREVER: ClusterTime = Number.MAX_SAFE_INTEGER;
  * - sleep, wait, children: The beginning of a wait for a time, a signal or children.
  * - undoable: The step or children with this name have an `undo`, and are about to begin.
  * - undone: Every `undo` has succeeded.
- * - irreversible: The task's first step with the option `irreversible` is about to begin.
+ * - irreversible: A step with the option `irreversible` is about to begin. Without the rule
+ *   `irreversibleAlone`, only the task's first such step has this entry.
  * - irreversibleDone: The body of such a step has succeeded. This comes before the step's value, so
  *   that it also counts if the value cannot be stored.
  * - note: Something else that the handler has seen. Managers only store the note.

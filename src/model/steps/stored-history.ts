@@ -79,6 +79,8 @@ export type HistoryHeader = Readonly<typeof NEW_HISTORY> & {
   readonly rulesVersion?: number;
   /** Missing until an irreversible step has begun. `done` means that such a step has succeeded. */
   readonly irreversible?: 'begun' | 'done';
+  /** A descendant whose work keeps the task from being undone (commands/steps/held-undos.ts). */
+  readonly undoHeldBy?: TaskId;
   /**
    * Missing until a step with an `undo` has begun (commands/steps/undo.ts), and again after an
    * irreversible step has succeeded. `index` is that of the `undoing` entry, and `epoch` is that of
@@ -106,6 +108,8 @@ export interface EntryRecord {
   readonly workflowId?: TaskId;
   /** For the `undoing` entry: how the task will finish when it has been undone, as JSON. */
   readonly ending?: string;
+  /** For the last entry of a finished task: the `undoHeldBy` that its header gets in a retry. */
+  readonly undoHeldBy?: TaskId;
   /** For a wait: the index of the `end` entry. Missing while the wait is open. */
   readonly end?: number;
 }

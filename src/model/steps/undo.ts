@@ -4,6 +4,7 @@
  * changes the state that these functions read.
  */
 
+import type { TaskId } from '../ids.ts';
 import type { Attempt, AttemptResult, FinishedState, Task } from '../task.ts';
 import { isJob } from '../tasks/kind.ts';
 import type { HistoryHeader } from './stored-history.ts';
@@ -37,6 +38,9 @@ export const getShownOutcome = ({
 /** The `code` of the error of a task whose undoing has begun, but has not been completed. */
 export const UNDO_FAILED = 'undoFailed';
 
+/** The `code` of the error of a task that could not undo a failed irreversible step before the next. */
+export const EARLIER_UNDO_FAILED = 'earlierUndoFailed';
+
 /** The errors in the use of steps. They are not stored in the history, so a deploy can repair them. */
 const REPAIRABLE_CODES: ReadonlySet<unknown> = new Set([
   'duplicateStep',
@@ -69,6 +73,7 @@ export function awaitsRepair(
 ): boolean {
   const error = result?.errors[0];
   if (error?.code === RESULTS_TOO_LARGE) return hasTaskRule(header, 'boundedResults');
+  if (error?.code === EARLIER_UNDO_FAILED) return hasTaskRule(header, 'irreversibleAlone');
 
   const isInvalidResult = error?.name === INVALID_RESULT.name && error.code === INVALID_RESULT.code;
   return isRepairable(result) || (isInvalidResult && hasTaskRule(header, 'exactValues'));
@@ -92,7 +97,7 @@ export function needsUndo(
 ): boolean {
   const { history } = status;
   if (history?.undo?.phase !== 'declared' || history.undo.isForced || !isJob(options)) return false;
-  if (state === 'succeeded') return false;
+  if (state === 'succeeded' || history.undoHeldBy !== undefined) return false;
 
   const wasStopped = status.cancelRequested || status.undoReason !== null;
   return wasStopped || !awaitsRepair(history, result);
@@ -109,14 +114,22 @@ export function getUndoState(task: Task): UndoState | null {
   }
 
   if (hasUndoBegun(task)) return 'running';
+  if (history.undoHeldBy !== undefined) return null;
   const willBeUndone =
     closing === null ? undoReason !== null : needsUndo(task, closing.state, result);
   return willBeUndone ? 'running' : null;
 }
 
+/** The descendant because of which somebody must decide on this finished task's undoing, if any. */
+export function findUndoHolder(task: Task): TaskId | undefined {
+  const awaitsDecision = getUndoState(task) === 'outstanding' && !hasUndoBegun(task);
+  return awaitsDecision ? task.status.history?.undoHeldBy : undefined;
+}
+
 /** The fields of a task as the API shows it. */
 interface ShownTask {
   readonly undo?: UndoState;
+  readonly undoHeldBy?: string | undefined;
   readonly result: Pick<AttemptResult, 'errors'> | null;
 }
 
@@ -129,6 +142,8 @@ export function describeUndoState(task: ShownTask): string | null {
   if (task.undo === undefined) return null;
   if (task.undo === 'running') return 'The task is being undone.';
   if (task.undo === 'done') return 'The task has been undone.';
+  if (task.undoHeldBy !== undefined)
+    return `The undoing is outstanding, because the descendant ${task.undoHeldBy} has passed an irreversible step, or has not been undone. Retry the task to continue its work, or cancel it to undo it all the same.`;
   return hasFailedUndo(task)
     ? 'The undoing is outstanding. Retry the task to complete the undoing.'
     : 'The undoing is outstanding. Retry the task to continue its work, or cancel it to undo it.';

@@ -438,6 +438,11 @@ export const OptionalViewFieldsSchema = Type.Partial(
       description:
         "Only set if the task's steps have an `undo`, and the task has failed or was cancelled. `running` means that the task is being undone, and `done` that it has been undone. `outstanding` means that the task has ended, although an `undo` has not run or has failed",
     }),
+    undoHeldBy: Type.String({
+      ...PREVIEW,
+      description:
+        'Only set if the undoing is outstanding because this descendant has passed an irreversible step, or has not been undone itself. A cancel begins the undoing all the same',
+    }),
     dependsOn: Type.Array(DependencyViewSchema),
     workflowId: Type.String({ description: 'The workflow or array that the task belongs to' }),
     parentId: Type.String({

@@ -1,6 +1,6 @@
 /* Says in a sentence or two what a task is doing now, or how it has ended. */
 
-import { describeUndoState, getUndoState } from '../../model/steps/undo.ts';
+import { describeUndoState, findUndoHolder, getUndoState } from '../../model/steps/undo.ts';
 import type { Task } from '../../model/task.ts';
 import {
   getShownLimit,
@@ -31,7 +31,7 @@ export function summarizeState(task: Task, nowMs: number): string {
   const undo = getUndoState(task);
   if (undo === 'done' || undo === 'outstanding') {
     const ending = state === 'failed' ? 'Failed' : 'Cancelled';
-    return `${ending}${formatReason(result?.error)}. ${describeUndoState({ undo, result })}`;
+    return `${ending}${formatReason(result?.error)}. ${describeUndoState({ undo, result, undoHeldBy: findUndoHolder(task) })}`;
   }
 
   switch (state) {

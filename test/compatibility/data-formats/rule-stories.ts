@@ -46,6 +46,8 @@ export const RULES_OUTSIDE_APPLY: Partial<Record<Rule, string>> = {
   chunkMarks: 'test/integration/sdk/steps/upgrades-and-failovers.test.ts',
   irreversibleUndosFirst: 'test/integration/sdk/steps/upgrades-and-failovers.test.ts',
   undoOfIrreversibleSteps: 'test/integration/sdk/steps/upgrades-and-failovers.test.ts',
+  irreversibleAlone: 'test/integration/sdk/steps/upgrades-and-failovers.test.ts',
+  undoHeldByDescendants: 'test/integration/cluster/held-undos.test.ts',
   irreversibleSteps: 'test/integration/sdk/steps/irreversible.test.ts',
   longStepNames: 'test/unit/sdk/steps/long-names.test.ts',
   coveredImageVolumes: 'test/integration/services/image-volumes.test.ts',

@@ -12,7 +12,7 @@
  * task finishes in the phase `begun`, its undoing is outstanding, and a retry continues the undoing.
  *
  * When an irreversible step succeeds, the steps so far can no longer be undone. The field is then
- * removed, until a later step declares an `undo`.
+ * removed, until a later step declares an `undo`. held-undos.ts has the consequences for its parent.
  *
  * While undos are open, an irreversible step needs an `undo` of its own, because it may fail after
  * its effect. If every such failure left the undoing outstanding, a declined card would keep a seat
@@ -30,6 +30,7 @@ import { changeHeader, headerOf, putRow, readEntry } from '../../state/steps/rec
 import { changeTask } from '../../state/tasks/change.ts';
 import { markInProgress } from '../tasks/attempts.ts';
 import { requeue } from '../tasks/create.ts';
+import { holdUndosOfAncestors } from './held-undos.ts';
 import { append } from './waits.ts';
 
 interface Ending extends Pick<AttemptResult, 'error' | 'errors' | 'nonRetryable'> {
@@ -85,8 +86,9 @@ export function noteUndoEntry(
 
 /** Called for a worker's entry of the kind `irreversibleDone`. */
 export function noteIrreversibleWork(context: ApplyContext, task: TaskEntry): void {
-  const { undo: _, ...header } = headerOf(task);
+  const { undo: _, undoHeldBy: __, ...header } = headerOf(task);
   changeTask(context, task, { history: { ...header, irreversible: 'done' } });
+  holdUndosOfAncestors(context, task);
 }
 
 /** A forced cancel undoes nothing. A retry removes this mark again. */

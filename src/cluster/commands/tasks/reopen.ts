@@ -10,6 +10,7 @@ import { dequeue } from '../../state/queues/waiting-tasks.ts';
 import type { ApplyContext, TaskEntry } from '../../state/state.ts';
 import { readTexts } from '../../state/tasks/inputs-on-disk.ts';
 import { findOwnHalt } from '../queues/ordered-groups.ts';
+import { restoreHold } from '../steps/held-undos.ts';
 import { dropHistory, reopenHistory } from '../steps/manual-retry.ts';
 import { beginUndoing, setForced } from '../steps/undo.ts';
 import { addTask } from './create.ts';
@@ -89,5 +90,6 @@ export function reopen(
 
   if (fresh) dropHistory(context, task);
   setForced(context, task, false);
+  restoreHold(context, task);
   return reopenHistory(context, task, abortedSteps);
 }

@@ -14,7 +14,7 @@
 
 import type { CommandOf, Outcome } from '../../../model/command.ts';
 import type { TaskId } from '../../../model/ids.ts';
-import { getUndoState, hasUndoBegun } from '../../../model/steps/undo.ts';
+import { findUndoHolder, getUndoState, hasUndoBegun } from '../../../model/steps/undo.ts';
 import type { Task } from '../../../model/task.ts';
 import { hasRule } from '../../../model/versions.ts';
 import { getEnding, isComplete, RETRY_GRACE_MS } from '../../../model/workflow.ts';
@@ -126,10 +126,13 @@ function findKnownRollback(
  * Undoes a task that has ended without beginning its undoing, as after a `stepMismatch` or a forced
  * cancel. Returns null if there is no such task.
  */
-export function undoFinished(context: ApplyContext, id: TaskId, reason: string): Outcome | null {
+export function undoFinished(context: ApplyContext, command: CommandOf<'cancel'>): Outcome | null {
+  const { taskId: id, reason, unlessJoined } = command;
   const { state, lookup, index } = context;
   const task = state.tasks.has(id) ? null : findFinished(state.finished, id, lookup);
   if (task === null || getUndoState(task) !== 'outstanding' || hasUndoBegun(task)) return null;
+  // A caller who merely stops waiting has not decided to refund an order that has been shipped.
+  if (unlessJoined && findUndoHolder(task) !== undefined) return null;
 
   const choices = { dependents: false, cancelReason: reason || 'cancellation was requested' };
   return reopenOnRequest(context, task, choices) ?? { code: 'ok', revision: index };

@@ -127,7 +127,7 @@ export class HandlerRun implements CodeOwner {
   onNextSettled(listener: Listener, settled: Promise<unknown>): Promise<never> | undefined {
     const { steps } = this.#attempt;
     const isInnermost = listener === this.#onEnded;
-    if (isInnermost && steps?.isUndoRun) {
+    if (isInnermost && steps?.outlivesHandler) {
       // An `undo` may need what the middleware provides, so `next` settles only with the run.
       settled.then(
         (value) => steps.onHandlerEnd({ type: 'returned', value }),
@@ -137,7 +137,7 @@ export class HandlerRun implements CodeOwner {
     }
 
     if (isInnermost) steps?.onContinued();
-    steps?.abandonCalls();
+    steps?.abandonCalls(settled);
     return undefined;
   }
 

@@ -5,7 +5,7 @@ import t from '../../../support/exact-tap.ts';
 import { containing } from '../../../support/pattern.ts';
 import { openFleet } from '../../../support/probation/fleet.ts';
 import { raise, START } from '../../../support/sdk/step-cluster.ts';
-import { refuse, startSaga } from './saga-cluster.ts';
+import { refuse, startOldSaga, startSaga } from './saga-cluster.ts';
 
 const WITHOUT_UNDO = { irreversible: true };
 const IRREVERSIBLE = { ...WITHOUT_UNDO, undo: () => {} };
@@ -129,8 +129,8 @@ t.test('after a lost worker and a cancel, the step runs again to learn its outco
   t.same(log, ['charge', 'ship', 'ship']);
 });
 
-t.test('a parallel step keeps its retries if the step succeeds after a failure', async (t) => {
-  const { cluster, log, submit, work, stateAfter } = await startSaga(t);
+t.test('old rules: a parallel step keeps its retries if the step succeeds', async (t) => {
+  const { cluster, log, submit, work, stateAfter } = await startOldSaga(t);
   const mail = ({ attempt }: StepContext) =>
     attempt < 3 ? raise(new Error('503'))() : log.push('mail');
   await submit(async (_, context) => {
@@ -146,7 +146,7 @@ t.test('a parallel step keeps its retries if the step succeeds after a failure',
   t.same(log, ['charge', 'mail']);
 });
 
-t.test('a parent is undone after its child has shipped, unless it says otherwise', async (t) => {
+t.test('a parent whose child has shipped is undone only by a second cancel', async (t) => {
   const { cluster, client, log, submit, stateAfter } = await startSaga(t);
   await submit(async (role, { step, runChildren, nonCancellable }) => {
     if (role === 'child') return step('ship', () => cluster.sleep('10s'), WITHOUT_UNDO);
@@ -160,8 +160,13 @@ t.test('a parent is undone after its child has shipped, unless it says otherwise
 
   await cluster.advance('5s');
   await Promise.all([client.cancel('main'), client.cancel('protected')]);
-  t.same(await stateAfter('1m'), ['cancelled', 'done']);
+  t.same([await stateAfter('1m'), log], [['cancelled', 'outstanding'], []]);
   t.same(await stateAfter('1m', 'protected'), ['cancelled', undefined]);
+  const { undoHeldBy = 'nobody' } = await client.getTask('main');
+  t.match((await client.explain('main')).summary, containing(`the descendant ${undoHeldBy}`));
+
+  await client.cancel('main');
+  t.same(await stateAfter('1m'), ['cancelled', 'done']);
   t.same(log, [[null, 1]]);
 });
 
@@ -313,8 +318,8 @@ t.test('the step is refused before it runs, until the upgrade is finished', asyn
 
 for (const hasUndo of [true, false])
   for (const ending of ['timeout', 'backoff', 'success'])
-    t.test(`a parallel step that begins later stays (${ending}, undo: ${hasUndo})`, async (t) => {
-      const { cluster, client, log, submit, work, stateAfter } = await startSaga(t);
+    t.test(`old rules: a later parallel step stays (${ending}, undo: ${hasUndo})`, async (t) => {
+      const { cluster, client, log, submit, work, stateAfter } = await startOldSaga(t);
       const options = { irreversible: true, ...(hasUndo && { undo: refuse }) };
       const ship = async () => {
         if (ending === 'backoff') throw new Error('503');
@@ -358,7 +363,8 @@ const LATE_CHARGES: Record<string, Order> = {
 for (const [place, order] of Object.entries(LATE_CHARGES))
   for (const hasUndo of [true, false])
     t.test(`a failed step prevents the refund of ${place} (undo: ${hasUndo})`, async (t) => {
-      const story = await startSaga(t);
+      // Under the newer rules, the slow branch would come before the shipping.
+      const story = await (place.includes('slow') ? startOldSaga(t) : startSaga(t));
       const { cluster, client, log, submit, undo, stateAfter } = story;
       let options: object = { ...WITHOUT_UNDO, ...(hasUndo && { undo: refuse }) };
       await submit((_, context) => order(context, story, options).then(refuse));
@@ -410,8 +416,8 @@ for (const hasUndo of [true, false])
     },
   );
 
-t.test('a step whose success is not stored yet prevents no later refund', async (t) => {
-  const { cluster, log, submit, work, stateAfter } = await startSaga(t);
+t.test('old rules: a step whose success is not stored yet prevents no refund', async (t) => {
+  const { cluster, log, submit, work, stateAfter } = await startOldSaga(t);
   await submit(async (_, context) => {
     const taxed = context.step('tax', () => cluster.sleep('1s'));
     await Promise.all([
@@ -453,8 +459,8 @@ t.test('an ordinary step that is under way does not prevent a later refund', asy
   t.same(log, ['charge', '-charge']);
 });
 
-t.test('a step that never gets an outcome is undone before a later step', async (t) => {
-  const { cluster, log, submit, work, stateAfter } = await startSaga(t);
+t.test('old rules: a step that never gets an outcome is undone before a later step', async (t) => {
+  const { cluster, log, submit, work, stateAfter } = await startOldSaga(t);
   const options = { irreversible: true, undo: refuse, backoff: { delay: '1h' } };
   await submit(async (_, context) => {
     void context.step('ship', raise(new Error('503')), options).catch(() => {});

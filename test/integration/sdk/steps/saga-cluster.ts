@@ -1,5 +1,7 @@
 /** What the tests of steps with an `undo` share. */
+
 import { type HandlerContext, NonRetryableError } from '../../../../src/index.ts';
+import { RULES } from '../../../../src/model/versions.ts';
 import type { Test } from '../../../support/exact-tap.ts';
 import { raise, start } from '../../../support/sdk/step-cluster.ts';
 
@@ -24,4 +26,12 @@ export async function startSaga(t: Test, options?: Parameters<typeof start>[1]) 
   };
   const getError = async (id = 'main') => (await client.getTask(id)).result?.error;
   return { ...story, broken, undo, work, stateAfter, getError };
+}
+
+/** Like `startSaga`, but all tasks keep the rules of 0.14.0 for irreversible steps. */
+export function startOldSaga(t: Test) {
+  const { irreversibleAlone, undoHeldByDescendants } = RULES;
+  Object.assign(RULES, { irreversibleAlone: Infinity, undoHeldByDescendants: Infinity });
+  t.teardown(() => void Object.assign(RULES, { irreversibleAlone, undoHeldByDescendants }));
+  return startSaga(t);
 }

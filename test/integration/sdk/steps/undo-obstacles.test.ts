@@ -37,6 +37,8 @@ t.test(
 
     await cluster.advance('5s');
     await client.cancel('main');
+    t.same(await stateAfter('1m'), ['cancelled', 'outstanding'], 'a child owes its undoing');
+    await client.cancel('main');
     t.same(await stateAfter('1m'), ['cancelled', 'done']);
     t.same(log.at(-1), [
       ['succeeds', 'booked'],

@@ -482,6 +482,8 @@ t.test("a bulk retry completes a child's undoing after its parent is undone", as
   const { cluster, client, log, broken, stateAfter } = await startFamily(t);
   broken.add('taxi');
   await client.cancel('main');
+  t.same(await stateAfter('1m'), ['cancelled', 'outstanding']);
+  await client.cancel('main');
   t.same(await stateAfter('1m'), ['cancelled', 'done']);
 
   broken.clear();
@@ -494,6 +496,8 @@ t.test("retention keeps a child's outstanding undoing, and what its retry needs"
   const { cluster, client, log, broken } = await startFamily(t);
   const listStates = async () => (await client.listTasks({})).map(({ undo }) => undo);
   broken.add('taxi');
+  await client.cancel('main');
+  await cluster.advance('1m');
   await client.cancel('main');
   await cluster.advance('30d');
   await client.purgeTasks(0);

@@ -1,6 +1,7 @@
 /** Large results, kept chunks and irreversible steps, across an upgrade and a change of the leader. */
 
 import { type Handler, type HandlerContext, NonRetryableError } from '../../../../src/index.ts';
+import { type ClusterVersion, OLDEST_PEER_VERSION } from '../../../../src/model/versions.ts';
 import { VERSION_10 } from '../../../support/cluster/replicas.ts';
 import t from '../../../support/exact-tap.ts';
 import { type Fleet, openFleet } from '../../../support/probation/fleet.ts';
@@ -145,4 +146,58 @@ t.test('a running task keeps the old order of its undos', async (t) => {
   await fleet.submit('order');
   await fleet.elapse(30_000);
   t.same(undone, ['ship', 'charge']);
+});
+
+t.test('a running saga and its later children keep the old order of their steps', async (t) => {
+  const log: string[] = [];
+  const parcel: Handler = (_, { step }) =>
+    Promise.all([
+      step('ship', () => log.push('ship'), { irreversible: true }),
+      step('label', () => fleet.sleep(1000).then(() => log.push('label'))),
+    ]);
+  const order: Handler = async (_, { step, sleep, runChildren }) => {
+    await step('charge', () => {}, { undo: () => log.push('refund') });
+    await sleep('pack', '10s');
+    await runChildren('parcels', [{ name: 'parcel' }]);
+    throw new NonRetryableError('no invoice');
+  };
+  const fleet = await openFleet(t, { v1: { order, parcel } }, { managers: 3 });
+  const setVersion = (version: ClusterVersion): void => {
+    for (const { replica } of fleet.cluster.sim.managers) replica.state.version = version;
+  };
+  const { version } = fleet.cluster.state;
+
+  setVersion(OLDEST_PEER_VERSION);
+  await fleet.submit('order');
+  await fleet.elapse(2000);
+  setVersion(version);
+  await fleet.elapse(15_000);
+  t.same(log.splice(0), ['ship', 'label', 'refund']);
+
+  const id = await fleet.submit('order');
+  await fleet.until(() => log.includes('ship'));
+  await fleet.failOver();
+  await fleet.elapse(10_000);
+  t.same([log, (await fleet.getTask(id)).undo], [['label', 'ship'], 'outstanding']);
+});
+
+t.test('the repeat of a cancel does not refund an order whose child has shipped', async (t) => {
+  const parcel: Handler = (_, { step }) => step('ship', () => {}, { irreversible: true });
+  const order: Handler = async (_, { runChildren, sleep }) => {
+    await runChildren('parcels', [{ name: 'parcel' }], { undo: () => {} });
+    await sleep('delivery', '1d');
+  };
+  const fleet = await openFleet(t, { v1: { order, parcel } });
+  const id = await fleet.submit('order');
+  const cancel = async (callId: string, tryNumber: number) => {
+    await fleet.elapse(2000);
+    const stamp = { term: null, call: { id: callId, tryNumber } };
+    await fleet.cluster.call('cancelTask', { params: { id }, body: {} }, { stamp });
+    await fleet.elapse(2000);
+    return (await fleet.getTask(id)).undo;
+  };
+
+  t.equal(await cancel('first', 1), 'outstanding');
+  t.equal(await cancel('first', 2), 'outstanding');
+  t.equal(await cancel('second', 1), 'done');
 });

@@ -27,6 +27,7 @@ import { formatCursor, parseCursor, parsePosition } from '../cursors.ts';
 import type { HandlersOptions } from '../options.ts';
 import { proposeForRevision, proposeOne, proposeOrThrow, requireSuccess } from '../propose.ts';
 import { DEFAULT_PAGE_SIZE, requireTask, untilConsistent } from '../read-consistency.ts';
+import { findRecordedCall, identifyCall } from '../repeated-calls.ts';
 import { toCancelReason } from './cancel-reason.ts';
 import { taskFilter } from './filter.ts';
 import { createListSource, readTaskPage, type TaskPageOptions } from './list.ts';
@@ -183,7 +184,13 @@ function explainTask(replica: Replica, task: Task, caller: CallContext['caller']
 
 function changeHandlers({ replica }: HandlersOptions) {
   return implement({
-    cancelTask: async ({ params, body }, { caller }) => {
+    cancelTask: async ({ params, body }, context) => {
+      const { caller } = context;
+      // A second cancel of a saga can begin an undoing that the first has left outstanding. So a
+      // repeat must be recognized, but only a task with a history is worth a record of the call.
+      const call = identifyCall(context, `cancel ${params.id}`);
+      if (findRecordedCall(replica, call)) return getView(replica, caller, params.id);
+
       // The task's size counts for this proposal, because a cancel writes it again as a finished
       // task.
       const task = replica.state.tasks.get(toTaskId(params.id));
@@ -193,6 +200,7 @@ function changeHandlers({ replica }: HandlersOptions) {
         reason: toCancelReason(body.reason),
         ...(body.force === true && { force: true }),
         ...(body.unlessJoined && { unlessJoined: true }),
+        ...(call && task?.status.history && { call }),
       };
       const bytes = task && taskBytes(task) + weighPackReads(replica.state)(task.id);
       const outcome = await proposeOne(replica, command, caller, bytes);

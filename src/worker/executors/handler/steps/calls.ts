@@ -102,6 +102,8 @@ export interface Call {
   isParallel?: boolean;
   /** The children have the option `results: false`. */
   omitsResults?: boolean;
+  /** The call is an irreversible step, and its task follows the rule of solo-steps.ts. */
+  readonly runsAlone?: boolean;
   /** Null unless the call is a step. */
   step: {
     readonly body: (context: StepContext) => unknown;

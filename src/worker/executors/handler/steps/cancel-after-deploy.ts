@@ -86,6 +86,8 @@ export class AddedSteps {
 
   #isAdded(call: Call, lastUnreachedIndex: number): boolean {
     if (call.kind !== 'step' || !call.isCancellable) return false;
+    // Such a step may only have been waiting for the unreached work, and must not outrun a cancel.
+    if (call.runsAlone) return false;
 
     const hasOutcome = this.#replay.calls.get(call.key)?.outcome != null;
     const precedesUnreachedWork = call.seen <= lastUnreachedIndex;

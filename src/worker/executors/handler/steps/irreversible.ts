@@ -7,7 +7,7 @@
  * Two such steps still run: a step that may be the empty step after protected children
  * (docs/guides/sagas.md#child-tasks), and a step that has had a try already. They
  * get an `undo` that fails, so that their failure leaves the undoing outstanding. So does a step that
- * is under way, or has failed, when the handler declares its first `undo`.
+ * the handler has called, and that has not succeeded, when the handler declares its first `undo`.
  */
 import { MAX_ENTRIES } from '../../../../model/steps/history.ts';
 import { hasTaskRule } from '../../../../model/steps/task-rules.ts';

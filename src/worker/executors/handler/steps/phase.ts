@@ -102,6 +102,12 @@ export class Phase {
     if (this.isRunning) this.#stage = { name: 'finishing', handlerEnd };
   }
 
+  /** Like `finish`, but the run ends in this way even if the handler has ended already. */
+  replaceEnd(end: RunEnd): void {
+    if (this.isRunning || this.handlerEnd !== null)
+      this.#stage = { name: 'finishing', handlerEnd: end };
+  }
+
   abort(end: RunEnd): void {
     const stage = this.#stage;
     if (isEnded(stage)) this.#stage = { ...stage, isAborted: true };

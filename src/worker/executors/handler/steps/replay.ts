@@ -67,8 +67,16 @@ export type Note =
    * The run has timed out. That is a failed try of these steps, unless they still get an outcome.
    */
   | { readonly type: 'timedOut'; readonly steps: readonly string[] }
-  /** These steps were open when the handler first got the cancel at `index`. */
-  | { readonly type: 'openAtCancel'; readonly index: number; readonly steps: readonly string[] }
+  /**
+   * These steps were open when the handler first got the cancel at `index`. `isPartial` says that
+   * the handler had yet to reach the step that a lost run may have begun, so more notes can follow.
+   */
+  | {
+      readonly type: 'openAtCancel';
+      readonly index: number;
+      readonly steps: readonly string[];
+      readonly isPartial?: true;
+    }
   /** The parts that JSON cannot hold, of the value that the step with this name stores next. */
   | { readonly type: 'parts'; readonly parts: readonly StoredPart[] }
   /** From managers: the backoff at the entry's `ref` waits for a long limit or hold (HELD_NOTE). */
@@ -165,12 +173,14 @@ export class Replay {
    */
   restartIndex = -1;
   /** The names of the steps that were open at a cancel, by the index of that cancel. */
-  readonly openAtCancel = new Map<number, ReadonlySet<string>>();
+  readonly openAtCancel = new Map<number, Set<string>>();
+  /** The index of the cancel whose note has `isPartial`, or -1. */
+  partialCancelIndex = -1;
   readonly #parts = new Map<string, readonly StoredPart[]>();
   /** The steps and children with an `undo` that have begun since the last irreversible step, by name. */
   readonly undoable = new Map<string, Undoable>();
-  /** Whether the managers know that the task has an irreversible step. */
-  hasIrreversibleStep = false;
+  /** The indexes of the `irreversible` entries, by the names of their steps. */
+  readonly irreversibleStarts = new Map<string, number>();
   /** The index of the last `irreversibleDone` entry, or -1. */
   #irreversibleIndex = -1;
   /** The irreversible steps that have succeeded, and the names that they have taken from `undoable`. */
@@ -221,6 +231,11 @@ export class Replay {
     }
   }
 
+  /** Whether the managers know that the task has an irreversible step. */
+  get hasIrreversibleStep(): boolean {
+    return this.irreversibleStarts.size > 0;
+  }
+
   /** Whether an outcome from before this run has an index with `from <= index < to`. */
   hasOutcomeBetween(from: number, to: number): boolean {
     for (let index = from; index < to; index++) {
@@ -244,6 +259,13 @@ export class Replay {
   hadBegunAtCancel(name: string): boolean {
     const noted = this.cancelIndex === null ? undefined : this.openAtCancel.get(this.cancelIndex);
     return noted?.has(name) === true;
+  }
+
+  /** Returns all the steps that count as open at the cancel with this index. */
+  addOpenAtCancel(index: number, steps: readonly string[]): string[] {
+    const noted = getOrCreate(this.openAtCancel, index, () => new Set<string>());
+    for (const step of steps) noted.add(step);
+    return [...noted];
   }
 
   /** Whether the step or children had begun when an irreversible step succeeded, and so stay. */
@@ -301,7 +323,7 @@ export class Replay {
         this.#addUndoable(entry, index);
         return null;
       case 'irreversible':
-        this.hasIrreversibleStep = true;
+        this.irreversibleStarts.set(name, index);
         return null;
       case 'irreversibleDone':
         this.#irreversibleIndex = index;
@@ -310,6 +332,7 @@ export class Replay {
         return null;
       case 'undoing':
         this.isUndoRun = true;
+        this.#forgetUnfinishedUndos();
         return null;
       case 'undone':
       case 'reopen':
@@ -326,6 +349,16 @@ export class Replay {
       isParallel: fingerprint === IS_PARALLEL,
       isIrreversible: fingerprint === IS_IRREVERSIBLE,
     });
+  }
+
+  /**
+   * An `undo` may have been tried before the undoing (solo-steps.ts). It must begin anew, because the
+   * managers will neither end its backoff nor withdraw its failure.
+   */
+  #forgetUnfinishedUndos(): void {
+    for (const { undoKey } of this.undoable.values()) {
+      if (this.calls.get(undoKey)?.outcome?.entry.kind !== 'step') this.calls.delete(undoKey);
+    }
   }
 
   #addStepOutcome(entry: HistoryEntry, index: number): StoredCall {
@@ -407,7 +440,8 @@ export class Replay {
         for (const step of note.steps) this.timedOutSteps.add(step);
         return null;
       case 'openAtCancel':
-        this.openAtCancel.set(note.index, new Set(note.steps));
+        this.addOpenAtCancel(note.index, note.steps);
+        if (note.isPartial) this.partialCancelIndex = note.index;
         return null;
       case 'parts':
         this.#parts.set(name, note.parts);

@@ -30,6 +30,7 @@ import type { Replay } from './replay.ts';
 import type { Pacer } from './replay-pace.ts';
 import { findRunEnd } from './run-end.ts';
 import type { Answers } from './settle-calls.ts';
+import type { Solos } from './solo-steps.ts';
 import type { Bodies } from './step-bodies.ts';
 import type { Undos } from './undos.ts';
 import type { UnansweredSteps } from './unsettled-calls.ts';
@@ -47,6 +48,7 @@ interface Run extends SharedRun {
   readonly unanswered: UnansweredSteps;
   readonly undos: Undos;
   readonly renames: RenamedSteps | null;
+  readonly solos: Solos;
   stop(reason: StopReason): void;
 }
 
@@ -95,7 +97,7 @@ export class RunLoop {
   }
 
   #advance(): void {
-    const { phase, answers, linger, bodies, replay, undos, sync } = this.#run;
+    const { phase, answers, linger, bodies, replay, undos, solos, sync } = this.#run;
     if (phase.hasEnded) return;
     if (phase.isAborted) {
       this.#endIfIdle();
@@ -131,6 +133,7 @@ export class RunLoop {
     }
 
     if (replay.isUndoRun) undos.advance(sync.isBusy);
+    else if (!isCancelDelayed) solos.advance();
     bodies.start(isCancelDelayed);
     this.#endIfIdle();
   }
@@ -172,7 +175,7 @@ export class RunLoop {
         bodies.backoffs.rest(sync.length);
         return;
       }
-      if (this.#tryLinger()) return;
+      if (this.#run.solos.keepsSlot || this.#tryLinger()) return;
     }
 
     // If there are notes to write, the run comes back here when they are stored.
@@ -221,6 +224,7 @@ export class RunLoop {
     phase.end(mayResume ? 'suspending' : 'ended');
     sync.close();
     linger.onRunEnd();
+    this.#run.solos.onRunEnd();
     if (mayResume)
       this.#host.clock.soon(() => {
         if (phase.name === 'suspending') phase.end('suspended');

@@ -49,6 +49,8 @@ export class Answers {
   readonly #storedErrors = new Set<unknown>();
   #seen = 0;
   #beginsAt = 0;
+  /** The index of the cancel, for as long as that is the last thing that the handler has got. */
+  #freshCancelIndex: number | null = null;
 
   constructor(host: StepsHost, replay: Replay, run: Run) {
     this.#host = host;
@@ -175,7 +177,20 @@ export class Answers {
       this.deliverCancel(cancelIndex);
       return true;
     }
-    return this.#turns.deliverNext();
+
+    const wasAnswered = this.#turns.deliverNext();
+    if (wasAnswered) this.#freshCancelIndex = null;
+    return wasAnswered;
+  }
+
+  /**
+   * The handler calls a new step after a cancel. If no call has had an answer since that cancel, the
+   * step is no reaction to it, and may only have been held up by a limiter.
+   */
+  onStepAfterCancel(call: Call): void {
+    const index = this.#freshCancelIndex;
+    if (index === this.#replay.partialCancelIndex && !this.#replay.isUndoRun)
+      this.#run.bodies.countAsOpenAtCancel(call, index);
   }
 
   get #undeliveredCancelIndex(): number | null {
@@ -195,11 +210,13 @@ export class Answers {
   deliverCancel(index: number): void {
     const { phase, bodies } = this.#run;
     phase.cancel = new StoppedError('cancelled', 'cancelled');
+    const beginsAtBefore = this.#beginsAt;
     this.#seen = Math.max(this.#seen, index + 1);
     this.#beginsAt = this.#seen;
     this.#run.renames?.skipTo(index);
+    this.#freshCancelIndex = index;
 
-    for (const call of bodies.onCancel(index)) this.rejectAsCancelled(call);
+    for (const call of bodies.onCancel(index, beginsAtBefore)) this.rejectAsCancelled(call);
     // An `undo` may use the handler's signal, so a cancel that is only replayed must not abort it.
     if (!this.#replay.isUndoRun) this.#host.onCancel(phase.cancel);
   }

@@ -5,9 +5,10 @@
  * A step is *due* if the history has no outcome for it, and it is not in a backoff. It then goes
  * through these stages. The run (steps.ts) calls `start` again after each of them:
  *
- * 1. A `begin` entry is stored, unless an earlier one covers the step. It tells later runs that the
- *    step may have done work, so that a cancel must not simply skip the step. A step with an `undo`
- *    also stores an entry of its own (undos.ts).
+ * 1. Once no irreversible step is in the way (solo-steps.ts), a `begin` entry is stored, unless an
+ *    earlier one covers the step. It tells later runs that the step may have done work, so that a
+ *    cancel must not simply skip the step. A step with an `undo` also stores an entry of its own
+ *    (undos.ts).
  * 2. A retry waits for the worker's check of the rate limits (backoffs.ts).
  * 3. A step with `maxAttempts: 1` stores the note `started`, so that no later run repeats the step.
  * 4. The body runs, and its value, its failure or a backoff is appended.
@@ -45,6 +46,9 @@ interface Run extends SharedRun {
   readonly stream: StreamWriter;
   /** Returns false while the step's `undoable` or `irreversible` entry has yet to be stored (undos.ts). */
   declareUndo(call: Call): boolean;
+  /** Whether the step must wait for its turn, or will never get one (solo-steps.ts). */
+  isHeld(call: Call): boolean;
+  isDropped(call: Call): boolean;
   onTry(call: Call): void;
   onIrreversibleDone(call: Call): void;
   /** Whether the handler has failed for good, and the task will be undone. */
@@ -143,8 +147,9 @@ export class Bodies {
    * has failed for good. The refund must not wait for hours until the other steps have run out of
    * tries, because their work would be undone anyway.
    */
-  isGivenUp({ key, isCancellable }: Call): boolean {
-    return isCancellable && this.#run.isUndoingDue() && this.#replay.calls.has(key);
+  isGivenUp(call: Call): boolean {
+    if (this.#run.isDropped(call)) return true;
+    return call.isCancellable && this.#run.isUndoingDue() && this.#replay.calls.has(call.key);
   }
 
   #hasBegun({ name, step, isCancellable }: Call): boolean {
@@ -174,26 +179,53 @@ export class Bodies {
   }
 
   /**
-   * Returns the due steps that the cancel at `index` rejects.
+   * Returns the due steps that the cancel at `index` rejects. `beginsAt` is that of a step which the
+   * handler would have called just before the cancel.
    *
    * The first run that gets the cancel notes which steps stay open. Suppose that another step is
    * waiting for a lock at that moment, and so has not been called. In a replay, that step may be
    * called before the cancel. It must be rejected, or it would run after the work was undone.
    */
-  onCancel(index: number): Call[] {
+  onCancel(index: number, beginsAt: number): Call[] {
     const noted = this.#replay.openAtCancel.get(index);
     const rejected = [...this.due].filter((call) => {
       const wasCalledAfterCancel = noted !== undefined && !noted.has(call.name);
-      return call.isCancellable && (wasCalledAfterCancel || !this.#hasBegun(call));
+      const mayHaveBegun = this.#hasBegun(call) && this.#hadTurnBefore(call, index);
+      return call.isCancellable && (wasCalledAfterCancel || !mayHaveBegun);
     });
 
     if (noted === undefined) {
       const kept = new Set(this.#run.open.values());
       for (const call of rejected) kept.delete(call);
       const steps = [...kept].flatMap(({ step, name }) => (step ? name : []));
-      this.#run.writer.note({ type: 'openAtCancel', index, steps });
+      const isPartial = this.#mayBeOnWayToLostStep(beginsAt);
+      if (isPartial) this.#replay.partialCancelIndex = index;
+      this.#run.writer.note({
+        type: 'openAtCancel',
+        index,
+        steps,
+        ...(isPartial && { isPartial }),
+      });
     }
     return rejected;
+  }
+
+  /** Whether a busy limiter may be keeping the handler from a step that a lost run has begun. */
+  #mayBeOnWayToLostStep(beginsAt: number): boolean {
+    const mayLackOutcome = this.outcomes === 'unknown' && this.#replay.hasBegun(beginsAt, true);
+    return mayLackOutcome && this.#run.open.size === 0 && !this.#replay.isUndoRun;
+  }
+
+  /** The handler has reached such a step, which must run as if the limiter had been free. */
+  countAsOpenAtCancel(call: Call, index: number): void {
+    if (!this.#hadTurnBefore(call, index) || this.#replay.hadBegunAtCancel(call.name)) return;
+    const steps = this.#replay.addOpenAtCancel(index, [call.name]);
+    this.#run.writer.note({ type: 'openAtCancel', index, steps });
+  }
+
+  /** The `begin` entry of another step also covers an irreversible step that is still waiting. */
+  #hadTurnBefore({ name, runsAlone }: Call, index: number): boolean {
+    return !runsAlone || (this.#replay.irreversibleStarts.get(name) ?? index) < index;
   }
 
   /** For the end of a run: notes which at-most-once steps have not started after all. */
@@ -214,7 +246,7 @@ export class Bodies {
         this.backoffs.delete(call);
         continue;
       }
-      if (waitsForCancel || this.#isLeftToOthers(call)) continue;
+      if (waitsForCancel || this.#run.isHeld(call) || this.#isLeftToOthers(call)) continue;
 
       const step = call.step as Step;
       const isUndoStored = this.#run.declareUndo(call);

@@ -101,6 +101,7 @@ import { describeFailure, toRetryPolicy } from './retries.ts';
 import { RunLoop } from './run-loop.ts';
 import { RunResults } from './run-results.ts';
 import { Answers } from './settle-calls.ts';
+import { Solos } from './solo-steps.ts';
 import { Bodies } from './step-bodies.ts';
 import { beginStop } from './stops.ts';
 import { listWrappedErrors } from './stored-errors.ts';
@@ -109,6 +110,7 @@ import { Undos } from './undos.ts';
 import { UnansweredSteps } from './unsettled-calls.ts';
 
 type RunChildrenOptions = ChildrenOptions & { readonly results?: boolean };
+type CallOptions = Pick<Call, 'undo'> & Pick<StepOptions, 'irreversible'>;
 
 /** After `continueAsNew`, a history begins with the input, followed by any undelivered cancel. */
 const INHERITED_CANCEL_INDEX = 1;
@@ -126,6 +128,7 @@ export class Steps {
   readonly #writer: EntryWriter;
   readonly #unanswered: UnansweredSteps;
   readonly #undos: Undos;
+  readonly #solos: Solos;
   readonly #results: RunResults;
   /** Null if the task began before that check, or if the run starts none of the handler's steps. */
   readonly #renames: RenamedSteps | null;
@@ -178,7 +181,9 @@ export class Steps {
     this.#bodies = new Bodies(host, this.#replay, this.#mask, {
       ...shared,
       stream,
-      declareUndo: (call) => this.#undos.declareIrreversible(call) && this.#undos.declare(call),
+      declareUndo: (call) => this.#undos.declareStep(call),
+      isHeld: (call) => this.#solos.holds(call),
+      isDropped: (call) => this.#solos.isDropped(call),
       onTry: (call) => this.#undos.onTry(call),
       onIrreversibleDone: (call) => this.#undos.onIrreversibleDone(call),
       isUndoingDue: () => this.#undos.isDue,
@@ -205,6 +210,13 @@ export class Steps {
       bodies: this.#bodies,
       results: this.#results,
     });
+    this.#solos = new Solos(host, this.#replay, {
+      ...shared,
+      bodies: this.#bodies,
+      undos: this.#undos,
+      unanswered: this.#unanswered,
+      calledNames: this.#calledNames,
+    });
     this.#loop = new RunLoop(host, pacer, {
       ...shared,
       replay: this.#replay,
@@ -216,6 +228,7 @@ export class Steps {
       unanswered: this.#unanswered,
       undos: this.#undos,
       renames: this.#renames,
+      solos: this.#solos,
       stop: (reason) => this.stop(reason),
     });
 
@@ -228,7 +241,7 @@ export class Steps {
   // The functions of the handler's context.
 
   step(name: string, body: (context: StepContext) => unknown, options?: StepOptions) {
-    return this.#call('step', name, options?.undo, (call) => {
+    return this.#call('step', name, options, (call) => {
       if (typeof body !== 'function') throw new TypeError('its body must be a function');
       const policy = toRetryPolicy(this.#host.assignment, options);
       const isIrreversible = checkBoolean('irreversible', options?.irreversible) ?? false;
@@ -275,7 +288,7 @@ export class Steps {
   }
 
   runChildren(name: string, tasks: readonly ChildTask[], options: RunChildrenOptions = {}) {
-    return this.#call('children', name, options?.undo, (call, isNew) => {
+    return this.#call('children', name, options, (call, isNew) => {
       checkOptions('runChildren', options, { undo: true, results: true });
       call.omitsResults = checkBoolean('results', options.results) === false;
       if (!isNew) {
@@ -290,9 +303,12 @@ export class Steps {
       const children = encodeChildren(name, tasks, this.#mask, this.#host.assignment);
       const fingerprint = fingerprintChildren(tasks);
       const isEmptyList = fingerprint === undefined;
-      this.#undos.declare(call);
-      if (isEmptyList) this.#writer.append(call, toEntry({ type: 'noChildren' }));
-      else this.#writer.append(call, { kind: 'children', children, fingerprint });
+      this.#solos.admitChildren(call, () => {
+        this.#undos.declare(call);
+        if (isEmptyList) this.#writer.append(call, toEntry({ type: 'noChildren' }));
+        else
+          this.#writer.append(call, { kind: 'children', children, fingerprint, seen: call.seen });
+      });
     });
   }
 
@@ -471,6 +487,11 @@ export class Steps {
     return this.#replay.isUndoRun;
   }
 
+  /** Whether an `undo` may run after the handler's function has ended. */
+  get outlivesHandler(): boolean {
+    return this.isUndoRun || this.#solos.hasUnwound;
+  }
+
   /** Withdraws the chunks of `context.emit`. A task with steps has none, and saves the write. */
   restartStream(): void {
     if (this.#replay.calls.size === 0) this.#handlerStream.restart();
@@ -513,6 +534,8 @@ export class Steps {
     if (this.#phase.isCancelled && error === this.#phase.cancel) return false;
     // The replay may well repeat the unhandled rejection with which the task has failed.
     if (this.#isOnlyReplayed) return false;
+    // A `catch` may have replaced the SuspendedError with another error.
+    if (this.#solos.hasUnwound && !this.isInBody) return false;
     this.#abort(error);
     return true;
   }
@@ -535,10 +558,12 @@ export class Steps {
 
   /**
    * Marks the open calls as abandoned. Otherwise, a wait that has lost a race could suspend the
-   * task while the handler's middleware is finishing.
+   * task while the handler's middleware is finishing. `settled` is what the handler has ended with.
    */
-  abandonCalls(): void {
+  abandonCalls(settled: Promise<unknown>): void {
     for (const call of this.#open.values()) call.isAbandoned = true;
+    // Middleware may take its time to report the error, or may swallow it.
+    if (this.#solos.hasWaiting) settled.catch(() => this.#solos.onHandlerError());
   }
 
   /**
@@ -562,7 +587,10 @@ export class Steps {
     const returnsAfterCancel =
       end.type === 'returned' && (this.#phase.isCancelled || this.#undos.wouldSkipCancel);
 
-    if (end.type === 'threw') this.#undos.onHandlerError(end.error, isFinal);
+    if (end.type === 'threw') {
+      this.#undos.onHandlerError(end.error, isFinal);
+      this.#solos.onHandlerError();
+    }
     if (returnsAfterCancel || (this.#phase.isCancelled && isCancel))
       this.#phase.finish({ type: 'stopped', reason: 'cancelled' });
     else this.#phase.finish(end.type === 'threw' ? { ...end, isFinal } : end);
@@ -620,7 +648,7 @@ export class Steps {
   #call(
     kind: CallKind,
     name: string,
-    undo: Call['undo'],
+    options: CallOptions | undefined,
     begin: (call: Call, isNew: boolean) => void,
   ): Promise<unknown> {
     this.#onCall();
@@ -629,7 +657,7 @@ export class Steps {
 
     try {
       this.#admit(kind, name);
-      if (undo !== undefined) this.#admitUndo(name, undo);
+      if (options?.undo !== undefined) this.#admitUndo(name, options.undo);
       const occurrence = kind === 'wait' ? (this.#waitCounts.get(name) ?? 0) : null;
       const key = toKey(name, occurrence);
       const stored = this.#replay.calls.get(key);
@@ -639,11 +667,12 @@ export class Steps {
           `'${name}' is stored as ${stored.kind}, and is now called as ${kind}: give it a new name`,
         );
 
-      const call = this.#createCall(kind, name, key, undo);
+      const call = this.#createCall(kind, name, key, options);
 
       // After a cancel, the history still answers the calls that it has stored as cancellable.
       const isNew = stored === undefined;
       const isCancelled = call.isCancellable && this.#phase.isCancelled;
+      if (isCancelled && isNew && kind === 'step') this.#answers.onStepAfterCancel(call);
       const isNewWork = isNew && !(kind === 'step' && this.#replay.hadBegunAtCancel(name));
       if (isCancelled && (isNewWork || stored?.nonCancellable)) {
         this.#answers.rejectAsCancelled(call);
@@ -654,6 +683,7 @@ export class Steps {
         if (!isNew || kind === 'step' || mayBeginWaits) begin(call, isNew);
         this.#open.set(key, call);
         this.#answers.follow(call);
+        this.#solos.onCall(call);
       }
 
       this.#undos.onCall(call);
@@ -664,7 +694,7 @@ export class Steps {
     }
   }
 
-  #createCall(kind: CallKind, name: string, key: string, undo: Call['undo']): Call {
+  #createCall(kind: CallKind, name: string, key: string, options?: CallOptions): Call {
     const isCancellable = this.#scope === null;
     const seen = this.#answers.seen;
     const call: Call = {
@@ -673,7 +703,9 @@ export class Steps {
       key,
       isCancellable,
       seen,
-      undo,
+      undo: options?.undo,
+      runsAlone:
+        options?.irreversible === true && hasTaskRule(this.#host.assignment, 'irreversibleAlone'),
       step: null,
       ...createAnswer(),
     };

@@ -17,11 +17,9 @@
  * Like any other run, this run can be suspended or lost. The next run skips the finished undos.
  */
 import { AsyncResource } from 'node:async_hooks';
-import { MAX_WAIT_IN_SLOT_MS } from '../../../../model/steps/history.ts';
 import { hasTaskRule } from '../../../../model/steps/task-rules.ts';
-import { isRepairable } from '../../../../model/steps/undo.ts';
+import { EARLIER_UNDO_FAILED, isRepairable } from '../../../../model/steps/undo.ts';
 import type { StartedChild, StepContext, UndoContext } from '../../../../protocol/handlers.ts';
-import type { Timer } from '../../../../shared/clock.ts';
 import { codedError, errorToOutcome, isNonRetryable, NonRetryableError } from '../../errors.ts';
 import { type Call, createAnswer, type HandlerEnd, type StepsHost, toStepKey } from './calls.ts';
 import {
@@ -34,6 +32,7 @@ import {
   toMissingUndoError,
 } from './irreversible.ts';
 import type { SharedRun } from './phase.ts';
+import { ReachWait } from './reach-wait.ts';
 import { IS_IRREVERSIBLE, IS_PARALLEL, type Replay, toKey } from './replay.ts';
 import { toUndoName } from './requests.ts';
 import { UNDO_POLICY } from './retries.ts';
@@ -42,12 +41,6 @@ import type { Answers } from './settle-calls.ts';
 import type { Bodies } from './step-bodies.ts';
 import { listWrappedErrors } from './stored-errors.ts';
 import { isSuspension, UnansweredSteps } from './unsettled-calls.ts';
-
-/**
- * How long a replay may take to reach a step, once the handler seems to have gone as far as it can.
- * The step may be queued behind a limiter, which another task can hold during its short backoffs.
- */
-const MAX_REACH_MS = MAX_WAIT_IN_SLOT_MS;
 
 /** What the undos need of their run. */
 interface Run extends SharedRun {
@@ -62,6 +55,8 @@ export class Undos {
   readonly #run: Run;
   /** The steps for which this run has appended an `undoable` entry. */
   readonly #declared = new Set<string>();
+  /** The `seen` of each call with an `undo`, by name. */
+  readonly #calledAt = new Map<string, number>();
   /** The irreversible steps without an `undo` that have begun a try, and have not succeeded. */
   readonly #unguarded = new Set<Call>();
   /** The calls with an `undo` that the replay has reached, and their async contexts, by name. */
@@ -73,10 +68,10 @@ export class Undos {
   /** Whether the handler has ended, or has made a call that its history does not answer. */
   #hasReplayEnded = false;
   #handlerError: unknown;
-  #reachTimer: Timer | null = null;
-  /** Whether the replay has had its time to reach the steps whose `undo` is due. */
-  #hasWaited = false;
-  #isIrreversibleDeclared = false;
+  /** Gives the replay its time to reach the steps whose `undo` is due. */
+  readonly #reachWait: ReachWait;
+  /** The step for which this run has last appended an `irreversible` entry. */
+  #announced: Call | null = null;
   #hasFailedForGood = false;
   /** If the task has something to undo: the keys of the stored calls that this run has yet to make. */
   readonly #unreachedKeys = new Set<string>();
@@ -86,6 +81,7 @@ export class Undos {
     this.#replay = replay;
     this.#run = run;
     this.#leftSteps = new UnansweredSteps(host.clock);
+    this.#reachWait = new ReachWait(host, run.schedule);
 
     for (const name of replay.undoable.keys()) this.#unreachedKeys.add(toKey(name));
     if (replay.undoable.size > 0)
@@ -113,18 +109,32 @@ export class Undos {
     this.#hasFailedForGood = result.nonRetryable && !isRepairable(result);
   }
 
-  /**
-   * Tells the managers of an irreversible step, so that they keep the task from workers that would not
-   * understand the step. Returns whether the call may begin.
-   */
-  declareIrreversible(call: Call): boolean {
+  /** Appends the entries that must be stored before the step begins. Returns whether they are. */
+  declareStep(call: Call): boolean {
     if (lacksOwnUndo(call, this.#host.assignment) && !this.#admitWithoutUndo(call)) return false;
+    if (call.runsAlone) return this.#declareSolo(call);
+    return this.#declareFirstIrreversible(call) && this.declare(call);
+  }
+
+  /** The entry `irreversible` tells later runs that the step has had its turn (solo-steps.ts). */
+  #declareSolo(call: Call): boolean {
+    const isStored = this.#replay.irreversibleStarts.has(call.name);
+    if (!isStored && this.#announced !== call) this.#announce(call);
+    return this.declare(call) && isStored;
+  }
+
+  /** The managers keep a task with this entry from workers that would not understand the step. */
+  #declareFirstIrreversible(call: Call): boolean {
     if (!call.step?.isIrreversible || this.#replay.hasIrreversibleStep) return true;
 
     if (!this.#host.assignment.allowsIrreversible) this.#run.abort(toUpgradeError(call));
-    else if (!this.#isIrreversibleDeclared) this.#run.writer.append(call, { kind: 'irreversible' });
-    this.#isIrreversibleDeclared = true;
+    else if (this.#announced === null) this.#announce(call);
     return false;
+  }
+
+  #announce(call: Call): void {
+    this.#announced = call;
+    this.#run.writer.append(call, { kind: 'irreversible' });
   }
 
   /** Returns false if the irreversible step is refused, which fails the task. */
@@ -132,10 +142,17 @@ export class Undos {
     const openUndo = findOpenUndo(this.#replay, this.#run.open.values());
     if (openUndo === undefined) return true;
 
-    const mayRun = mayRunWithoutUndo(call, this.#replay);
-    if (mayRun) call.undo = stopUndoing;
+    // A step is not refused for an `undo` that was declared only while it waited for its turn.
+    const cameFirst = call.runsAlone && call.seen < (this.#calledAt.get(openUndo) ?? 0);
+    const mayRun = cameFirst || mayRunWithoutUndo(call, this.#replay);
+    if (mayRun) this.#guard(call);
     else this.#run.abort(toMissingUndoError(call, openUndo));
     return mayRun;
+  }
+
+  #guard(call: Call): void {
+    call.undo = stopUndoing;
+    this.#reach(call);
   }
 
   /** Appends the call's `undoable` entry if that is needed. Returns whether the call may begin. */
@@ -160,7 +177,7 @@ export class Undos {
   #guardIrreversibleSteps(): void {
     for (const call of this.#unguarded) {
       if (this.#replay.isKept(call.name)) continue;
-      call.undo = stopUndoing;
+      this.#guard(call);
       this.#appendUndoable(call);
     }
     this.#unguarded.clear();
@@ -196,11 +213,39 @@ export class Undos {
     const stored = this.#replay.calls.get(call.key);
     if (stored !== undefined && !hasSucceeded(stored)) this.onTry(call);
     if (call.undo === undefined) return;
+    this.#calledAt.set(call.name, call.seen);
 
     // A deploy may have added the `undo` to a step that has begun already.
     if (stored !== undefined) this.declare(call);
-    if (this.#replay.isUndoRun)
-      this.#reached.set(call.name, { call, context: new AsyncResource('Undo') });
+    if (call.runsAlone) this.#unreachedKeys.delete(toKey(toUndoName(call.name)));
+    if (this.#replay.isUndoRun || call.runsAlone) this.#reach(call);
+  }
+
+  #reach(call: Call): void {
+    this.#reached.set(call.name, { call, context: new AsyncResource('Undo') });
+  }
+
+  /** The name of an irreversible step before `next` that has failed, and has not been undone. */
+  findFailedIrreversible(next: Call): string | null {
+    const { undoable, calls } = this.#replay;
+    return this.#findNext((name) => {
+      const isOther = name !== next.name && undoable.get(name)?.isIrreversible === true;
+      return isOther && !hasSucceeded(calls.get(toKey(name)));
+    });
+  }
+
+  /** Runs the `undo` of that step. Returns the step that does so, or null if the task has failed. */
+  undoBefore(name: string, next: Call): Call | null {
+    const reached = this.#reached.get(name);
+    if (reached === undefined) {
+      this.#run.abort(this.toUnreachedError(name));
+      return null;
+    }
+
+    const message = `step '${next.name}' was not begun, because the irreversible step '${name}' has failed, and so has its undo`;
+    return this.#begin(reached.call, reached.context, (cause) =>
+      Object.assign(codedError(EARLIER_UNDO_FAILED, message), { cause }),
+    );
   }
 
   /** The replayed handler has ended, or has made an invalid call. */
@@ -222,19 +267,24 @@ export class Undos {
       : name;
     const reached = runnable === null ? undefined : this.#reached.get(runnable);
     if (name === null) {
-      this.#stopWaiting();
+      this.#reachWait.stop();
       writer.append({ name: 'undone', isCancellable: false }, { kind: 'undone' });
       phase.finish({ type: 'stopped', reason: 'cancelled' });
     } else if (phase.stop !== null) {
-      this.#stopWaiting();
+      this.#reachWait.stop();
       phase.finish({ type: 'stopped', reason: phase.stop.reason });
     } else if (reached !== undefined) {
-      this.#stopWaiting();
-      this.#begin(reached.call, reached.context);
-    } else if (this.#hasWaited) {
-      this.#run.abort(this.#toUnreachedError(name));
+      this.#reachWait.stop();
+      const message = `the undo of '${runnable}' has failed`;
+      this.#begin(
+        reached.call,
+        reached.context,
+        (cause) => new NonRetryableError(message, { cause }),
+      );
+    } else if (this.#reachWait.isOver) {
+      this.#run.abort(this.toUnreachedError(name));
     } else if (this.#hasReplayEnded) {
-      this.#waitToReach();
+      this.#reachWait.start();
     }
   }
 
@@ -253,8 +303,8 @@ export class Undos {
     // If an `undo` is being retried out of turn, an earlier run has waited already.
     const { calls } = this.#replay;
     const retried = this.#findNext((name) => calls.has(toKey(toUndoName(name))));
-    this.#hasWaited ||= retried !== null && retried !== this.#findNext(() => true);
-    return this.#hasWaited;
+    this.#reachWait.isOver ||= retried !== null && retried !== this.#findNext(() => true);
+    return this.#reachWait.isOver;
   }
 
   /**
@@ -299,7 +349,7 @@ export class Undos {
     return next?.name ?? null;
   }
 
-  #begin(undone: Call, context: AsyncResource): void {
+  #begin(undone: Call, context: AsyncResource, toError: (cause: unknown) => Error): Call {
     const { open, answers, phase, abort } = this.#run;
     const name = toUndoName(undone.name);
     const call: Call = {
@@ -324,13 +374,14 @@ export class Undos {
       (cause) => {
         // The step also rejects if the run is suspended during its backoff.
         if (phase.hasEnded) return;
-        abort(new NonRetryableError(`the undo of '${undone.name}' has failed`, { cause }));
+        abort(toError(cause));
       },
     );
     this.#current = call;
     open.set(call.key, call);
     answers.follow(call);
     this.#run.schedule();
+    return call;
   }
 
   /** What the `undo` returns is dropped, so that it need not be JSON. */
@@ -356,20 +407,6 @@ export class Undos {
     return entryIndex === undefined ? [] : this.#run.results.listStarted(call, entryIndex);
   }
 
-  #waitToReach(): void {
-    if (this.#reachTimer !== null) return;
-    const { clock, getTimeoutAt, onIdleChanged } = this.#host;
-    // The attempt must not time out first, because that error would hide the cause.
-    const waitMs = Math.min(MAX_REACH_MS, (getTimeoutAt() - clock.nowMs()) / 2);
-
-    this.#reachTimer = clock.after(Math.max(0, Math.ceil(waitMs)), () => {
-      this.#stopWaiting();
-      this.#hasWaited = true;
-      this.#run.schedule();
-    });
-    onIdleChanged(true);
-  }
-
   /**
    * An error that does not come from the history may not happen again, for example if middleware
    * could not connect to a database. So such an error uses the task's remaining attempts.
@@ -382,7 +419,7 @@ export class Undos {
     return this.#handlerError !== undefined && !isReplayed;
   }
 
-  #toUnreachedError(name: string): Error {
+  toUnreachedError(name: string): Error {
     const cause = this.#handlerError;
     if (this.#hasNewError)
       return new Error(`the handler has thrown before it reached '${name}' with an undo`, {
@@ -395,13 +432,6 @@ export class Undos {
     );
     if (cause !== undefined) error.cause = cause;
     return error;
-  }
-
-  #stopWaiting(): void {
-    if (this.#reachTimer === null) return;
-    this.#reachTimer.cancel();
-    this.#reachTimer = null;
-    this.#host.onIdleChanged(false);
   }
 }
 

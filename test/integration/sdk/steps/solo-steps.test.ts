@@ -315,3 +315,16 @@ t.test('it is refused beside running children, and a retry continues the task', 
     ],
   );
 });
+
+t.test('the refund of a first card does not hide that the second was renamed', async (t) => {
+  const { cluster, log, submit, solo, outcomeAfter } = await start(t);
+  let name = 'amex';
+  await submit(async (_, context) => {
+    await solo(context, 'visa', refuse).catch(() => solo(context, name));
+    await context.sleep('replay', '1h');
+  });
+  await cluster.advance('1m');
+
+  name = 'second card';
+  t.same([await outcomeAfter('61m'), log], ['pending', ['visa', '-visa', 'amex']]);
+});

@@ -16,10 +16,12 @@
  *
  * The managers postpone a task with such a mismatch (cluster/commands/steps/renamed-steps.ts).
  */
+
 import { RENAMED_STEP } from '../../../../model/steps/renamed-steps.ts';
 import { codedError } from '../../errors.ts';
 import type { Call } from './calls.ts';
 import type { Replay, StoredCall } from './replay.ts';
+import { toUndoName } from './requests.ts';
 
 const MAX_SHOWN_NAME_CHARS = 200;
 
@@ -46,8 +48,11 @@ export class RenamedSteps {
   constructor(replay: Replay, calledNames: ReadonlySet<string>) {
     this.#replay = replay;
     this.#calledNames = calledNames;
+
+    // The `undo` of a failed irreversible step has an outcome, but no place among the handler's calls.
+    const undoNames = new Set(replay.irreversibleStarts.keys().map(toUndoName));
     this.#ahead = [...replay.calls.values()]
-      .filter((call): call is Finished => call.outcome !== null)
+      .filter((call): call is Finished => call.outcome !== null && !undoNames.has(call.name))
       .sort((a, b) => b.outcome.index - a.outcome.index);
   }
 

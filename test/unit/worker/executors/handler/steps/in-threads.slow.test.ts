@@ -95,6 +95,29 @@ t.test('steps in a thread outlast a failover, and store no secret', async (t) =>
   t.equal((await client.getTask(last.id)).state, 'succeeded', 'a close waits for a retry');
 });
 
+t.test('irreversible steps in a thread run alone, before and after a failover', async (t) => {
+  const cluster = await InProcessCluster.open(t, 3);
+  const managers = [1, 2, 3].map((id) => cluster.addressOf(id));
+  const handlers = new URL('./step-handlers.ts', import.meta.url);
+  const options = { managers, handlers, threads: 1, dataDir: null, logger: silentLogger };
+  await cluster.closing(new Worker({ nodeId: 'w', ...options })).start();
+  const client = cluster.closing(new QuorateClient({ managers, requestTimeout: '2m' }));
+
+  const file = join(cluster.root, 'effects');
+  const { id } = await client.submit('order', file);
+  const isWaiting = async () =>
+    (await client.listCheckpoints(id)).some(({ kind }) => kind === 'wait');
+  await waitFor('the wait for the signal', isWaiting);
+  await cluster.stop(await cluster.leads());
+  await client.signal(id, 'packed', null);
+
+  const { state, undo } = await client.waitFor(id);
+  t.same(
+    [state, undo, readFileSync(file, 'utf8')],
+    ['failed', undefined, 'visa -visa amex fee ship '],
+  );
+});
+
 t.test('a thread of a closing worker leaves the last retry to another worker', async (t) => {
   const cluster = await InProcessCluster.open(t, 1);
   const options = { managers: [cluster.addressOf(1)], dataDir: null, logger: silentLogger };

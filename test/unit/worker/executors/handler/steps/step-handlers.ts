@@ -1,7 +1,10 @@
 import { randomBytes } from 'node:crypto';
-import { existsSync, writeFileSync } from 'node:fs';
+import { appendFileSync, existsSync, writeFileSync } from 'node:fs';
 import { setTimeout } from 'node:timers/promises';
-import { defineHandlers } from '../../../../../../src/worker/index.ts';
+import pLimit from 'p-limit';
+import { defineHandlers, NonRetryableError } from '../../../../../../src/worker/index.ts';
+
+const lock = pLimit(1);
 
 /** The module that in-threads.slow.test.ts runs in a thread. */
 export default defineHandlers({
@@ -12,6 +15,29 @@ export default defineHandlers({
     await setCheckpoint('last', epoch);
     const [child] = await runChildren('one', [{ name: 'echo', input: 7 }]);
     return [first, child, await waitForSignal('go')];
+  },
+
+  /** Writes its effects into `file`. The refund of the first card needs the second card's lock. */
+  async order(file: string, { step, waitForSignal }) {
+    const record = (effect: string) => () => appendFileSync(file, `${effect} `);
+    const pay = (card: string) => {
+      const charge = (): void => {
+        record(card)();
+        if (card === 'visa') throw new NonRetryableError('timeout');
+      };
+      const undo = () => lock(record(`-${card}`));
+      return lock(() => step(card, charge, { irreversible: true, undo }));
+    };
+
+    await pay('visa').catch(() => pay('amex'));
+    await waitForSignal('packed');
+    await Promise.all([
+      step('ship', record('ship'), { irreversible: true, undo: record('-ship') }),
+      step('tax', () => setTimeout(50)).then(() =>
+        step('fee', record('fee'), { undo: record('-fee') }),
+      ),
+    ]);
+    throw new NonRetryableError('no invoice');
   },
 
   async streams(_input: unknown, { step, waitForSignal, secrets }) {

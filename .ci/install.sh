@@ -32,6 +32,33 @@ install_from_conda_forge() {
   micromamba create -q -y -p "$scratch/$1" -c conda-forge "${@:2}"
 }
 
+# Unpacks packages into a folder. Each comes from the given suite of Debian, or else from sid. apt
+# gets lists of its own for that, so the machine's sources and packages stay as they are.
+unpack_from_debian() {
+  local folder=$1 suite=$2 apt=$1-apt mirror each
+  mkdir -p "$apt/lists/partial" "$apt/parts"
+  apt-get update -qq
+  mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Codename: bookworm' 'Origin: Debian' | sed -n 1p)
+  printf '%s\n' sid "$suite" | uniq | while read -r each; do
+    echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror $each main"
+  done >"$apt/sources.list"
+
+  local options=(-qq -o "Dir::Etc::SourceList=$apt/sources.list" -o "Dir::Etc::SourceParts=$apt/parts"
+    -o "Dir::State::Lists=$apt/lists" -o "Dir::Cache=$apt" -o Acquire::Languages=none)
+  apt-get "${options[@]}" update
+  (cd "$apt" && apt-get "${options[@]}" -o "APT::Default-Release=$suite" download "${@:3}")
+  for each in "$apt"/*.deb; do dpkg-deb -x "$each" "$folder"; done
+}
+
+# A new Django reaches Debian's experimental suite before it reaches conda-forge.
+install_newest_python() {
+  install_from_conda_forge newest-python python=3.15 asgiref sqlparse
+  export NEWEST_PYTHON=$scratch/newest-python/bin/python
+  unpack_from_debian "$scratch/newest-django" experimental python3-django
+  echo "$scratch/newest-django/usr/lib/python3/dist-packages" \
+    >"$scratch/newest-python/lib/python3.15/site-packages/django.pth"
+}
+
 install_tools() {
   if ! command -v micromamba >/dev/null; then
     echo 'error: micromamba is not on the PATH. It installs Traefik, Podman, Django and mypy, which' \
@@ -56,28 +83,16 @@ install_tools() {
   install_from_conda_forge python python=3.13 django=6.0 ruff=0.16 mypy=1.20 pip uv setuptools \
     sentry-sdk sqlalchemy psycopg aiohttp gunicorn celery redis-py 'fastapi-core>=0.135' uvicorn
   export TEST_PYTHON=$scratch/python/bin/python
-  install_from_conda_forge newest-python python=3.15 'django>=6.0'
-  export NEWEST_PYTHON=$scratch/newest-python/bin/python
+  install_newest_python
   install_from_conda_forge wagtail python=3.13 django=6.0 wagtail=7.3 watchfiles
   export WAGTAIL_PYTHON=$scratch/wagtail/bin/python
   REQUIRED_TOOLS+=' traefik podman actionlint test_python newest_python wagtail'
 }
 
-# Unpacks the Docker of Debian's unstable suite, which has the containerd image store. apt gets lists
-# of its own for that, so the machine's sources and packages stay as they are.
+# The Docker of Debian's unstable suite has the containerd image store.
 install_new_docker() {
-  local apt=$scratch/new-docker-apt mirror package
-  mkdir -p "$apt/lists/partial" "$apt/parts"
-  apt-get update -qq
-  mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Codename: bookworm' 'Origin: Debian' | sed -n 1p)
-  echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror sid main" >"$apt/sources.list"
-  local options=(-qq -o "Dir::Etc::SourceList=$apt/sources.list" -o "Dir::Etc::SourceParts=$apt/parts"
-    -o "Dir::State::Lists=$apt/lists" -o "Dir::Cache=$apt")
-  apt-get "${options[@]}" update
-  (cd "$apt" && apt-get "${options[@]}" download docker.io/sid containerd/sid)
-
   export NEW_DOCKER=$scratch/new-docker
-  for package in "$apt"/*.deb; do dpkg-deb -x "$package" "$NEW_DOCKER"; done
+  unpack_from_debian "$NEW_DOCKER" sid docker.io containerd
 }
 
 # The further programs of the gate and the rotation.

@@ -86,6 +86,8 @@ class Context(_Stoppable):
         self.headers: dict[str, str] = fields["headers"]
         self.submitted_at: int = fields["submittedAt"]
         """Milliseconds since 1970."""
+        self.scheduled_at: int | None = fields.get("scheduledAt")
+        """The due time of a schedule's run or of its copy, in milliseconds since 1970. Otherwise None."""
         self.devices: dict[str, list[str]] = fields["devices"]
         """The ids of this attempt's devices, by kind. No other attempt has them."""
         self.secrets: dict[str, str] = fields["secrets"]

@@ -211,8 +211,10 @@ export interface LinkState {
    * true if any of those tasks has run.
    */
   readonly hasRunElsewhere?: boolean | undefined;
-  /** The task was reopened only for an undoing, after retention had removed a dependency. */
+  /** The task was reopened after retention had removed one of its dependencies. */
   readonly skipsDependencies?: true | undefined;
+  /** The program has run, and no dependency had a value for it (commands/tasks/lost-dependencies.ts). */
+  readonly hadNoVariables?: true | undefined;
 }
 
 /** How a task is related to others. */
@@ -260,6 +262,8 @@ export const STORED_OPTIONS = {
   inheritedMask: 0,
   /** The schedule that submitted the task, or empty. Unlike a label, this cannot be forged. */
   scheduleId: '',
+  /** The token that has started this run of a schedule by hand, or empty. It lends the run no rights. */
+  startedBy: '',
   /** The application of the task's service or schedule, or empty. A submit cannot set this. */
   application: '',
   /**
@@ -602,6 +606,8 @@ export const NEW_STATUS = {
   generation: 0,
   /** A user has deleted the task, and what other tasks still need must be erased later. */
   isErased: false,
+  /** A finished rollback outside the task's workflow that has run after the failure, or null. */
+  rolledBackBy: null as TaskId | null,
   /** A delete has begun to remove the task's descendants (commands/tasks/delete-mark.ts). */
   isBeingDeleted: false,
   /** Set when an attempt suspends the task, and cleared when the next attempt is assigned. */

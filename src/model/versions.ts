@@ -154,7 +154,7 @@ export const RULES = {
   sharedErrors: 12,
   /** The input and the result of a task may be compressed with zstd. */
   zstdPayloads: 12,
-  /** A rollback outside the workflow of a failed task also stands in the way of that task's retry. */
+  /** A rollback outside the workflow of a failed task forbids a retry too, and sets `rolledBackBy`. */
   separateRollbacks: 12,
   /** A rollout makes no guess that a new instance needs no worker (awaited-workers.ts). */
   alwaysAwaitedWorkers: 12,
@@ -176,6 +176,10 @@ export const RULES = {
   irreversibleAlone: 12,
   /** A rule of a task: a descendant's irreversible work keeps it from being undone (`undoHeldBy`). */
   undoHeldByDescendants: 12,
+  /** A task that has run can be retried although a dependency is gone. Links have `hadNoVariables`. */
+  retriesWithoutDependencies: 12,
+  /** A schedule's run that somebody has started by hand has `startedBy`. */
+  manualRunCallers: 12,
 } as const satisfies Record<string, number>;
 
 export type Rule = keyof typeof RULES;

@@ -58,6 +58,7 @@ export const NO_LINK_STATE: { readonly [Name in keyof Required<LinkState>]: unde
   causedBy: undefined,
   hasRunElsewhere: undefined,
   skipsDependencies: undefined,
+  hadNoVariables: undefined,
 };
 
 /**
@@ -81,6 +82,8 @@ export const dependencyId = (dependency: Dependency): TaskId =>
   (typeof dependency === 'string' ? dependency : dependency.id) as TaskId;
 export const conditionOf = (dependency: Dependency): Condition =>
   typeof dependency === 'string' ? 'succeeded' : dependency.on;
+export const wantsResult = (dependency: Dependency): boolean =>
+  typeof dependency === 'string' || dependency.results !== false;
 export const withId = (dependency: Dependency, id: string): Dependency =>
   typeof dependency === 'string' ? id : { ...dependency, id };
 
@@ -287,6 +290,10 @@ export function memberId(id: string, { array, names }: WorkflowSpec, index: numb
   const suffix = array === undefined ? names?.[index] : array.from + index;
   return `${id}:${suffix}` as TaskId;
 }
+
+/** Whether a task is no member of this workflow. The id of a member begins with that of its workflow. */
+export const isOutside = (id: TaskId, workflowId: TaskId | undefined): boolean =>
+  workflowId === undefined || !id.startsWith(`${workflowId}:`);
 
 /** The number at the end of an element's id, or null for other tasks. */
 export const getArrayIndex = (task: TaskSpec): number | null =>

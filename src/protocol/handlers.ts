@@ -185,6 +185,11 @@ export interface HandlerContext {
   readonly labels: { readonly [name: string]: string };
   /** When the task was submitted, in milliseconds since 1970. A retry does not change it. */
   readonly submittedAt: number;
+  /**
+   * The due time of a schedule's run, in milliseconds since 1970. The members of a scheduled workflow
+   * and the copies of a run have it too. Null for a run that was started by hand, and for other tasks.
+   */
+  readonly scheduledAt: number | null;
   /** The `headers` that the task was submitted with. */
   readonly headers: { readonly [name: string]: string };
   /**

@@ -247,7 +247,8 @@ const ROWS = {
       ...BulkFields,
       dependents: Type.Optional(
         Type.Boolean({
-          description: 'Also retries the tasks that ended because of the selected tasks',
+          description:
+            'Also retries the tasks that ended because of the selected tasks, such as their parents',
         }),
       ),
       abortedSteps: Type.Optional(AbortedSteps),

@@ -296,7 +296,8 @@ class QuorateClient:
 
         If you give the copy an `id`, repeating the call will not create a second task. Raises the errors
         of `submit`, and QuorateError: taskNotFound, taskNotFinished. For a workflow or one of its
-        members, the code is invalidRequest.
+        members, the code is invalidRequest. So it is for a failed or cancelled task, which needs `retry`
+        unless it is outdated, undone or past its deadline. A child that has succeeded can be rerun.
         """
         return self._submit("rerunTask", {} if id is None else {"id": id}, task_id)
 

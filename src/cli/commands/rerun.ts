@@ -7,7 +7,7 @@ import { parseId } from '../lib/flags/parse.ts';
 export const command = (): Command =>
   createClusterCommand(
     'rerun',
-    'The new task has the same input and options, and starts from the beginning. The command prints its id.',
+    'The new task has the same input and options, and starts from the beginning. The command prints its id. A failed or cancelled task needs quorate retry instead, unless it is outdated, undone or past its deadline.',
   )
     .argument('<task>', 'the finished task')
     .option(

@@ -146,6 +146,7 @@ function formatWorkflow(view: WorkflowView): string {
     ['fail fast', view.failFast && 'yes'],
     ['labels', formatLabels(view.labels)],
     ['submitted', formatTime(submittedAt)],
+    ['started by', view.startedBy !== undefined && `${view.startedBy}, by hand`],
     ['finished', finishedAt !== null && formatTime(finishedAt)],
     ['error', error && sanitize(error)],
     ['not retried', notRetried > 0 && `${formatCount(notRetried)}; quorate retry TASK says why`],

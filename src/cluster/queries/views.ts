@@ -106,6 +106,7 @@ const {
   history: _history,
   generation: _generation,
   isErased: _isErased,
+  rolledBackBy: _rolledBackBy,
   isBeingDeleted: _isBeingDeleted,
   suspension: _suspension,
   preemption: _preemption,
@@ -123,6 +124,8 @@ export interface TaskSnapshot extends TaskSpecOptions, StatusView, LinksView {
   serviceId?: string;
   /** Only a run of a schedule has it. */
   scheduleId?: string;
+  /** Only a run that was started by hand has it. */
+  startedBy?: string;
   /** Only a task that is being undone, is undone or should be undone has it. */
   undo?: UndoState;
   /** Only a task whose outstanding undoing waits for a decision has it. */
@@ -192,6 +195,7 @@ export function taskView(task: FullTask, readPayload: PayloadReader): TaskSnapsh
   const undoHeldBy = findUndoHolder(task);
   if (undoHeldBy !== undefined) view.undoHeldBy = undoHeldBy;
   if (task.options.scheduleId !== '') view.scheduleId = task.options.scheduleId;
+  if (task.options.startedBy !== '') view.startedBy = task.options.startedBy;
   return task.own.links === null ? view : Object.assign(view, linksView(task, getCause(task)));
 }
 

@@ -238,6 +238,7 @@ function Details({ workflow }: { readonly workflow: WorkflowView }) {
       facts={{
         'Part of': parent && <a href={linkTo(['workflows', parent])}>{parent}</a>,
         Submitted: `${formatDateTime(submittedAt)}${submittedBy && ` by ${submittedBy}`}`,
+        'Started by hand': workflow.startedBy && `by ${workflow.startedBy}`,
         Retried: workflow.retriedAt !== undefined && formatDateTime(workflow.retriedAt),
         Ended:
           finishedAt !== null && `${formatDateTime(finishedAt)}, after ${formatRunTime(workflow)}`,

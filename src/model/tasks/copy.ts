@@ -10,18 +10,25 @@ import { lacking, type Rows } from '../options/option.ts';
 import { ROWS_BY_RUN_TYPE } from '../options/run.ts';
 import { REQUEST_ROWS } from '../options/task.ts';
 import type { Run, TaskSpecOptions, Unique } from '../task.ts';
+import { DUE_TIME_HEADER, findDueTime } from './due-time.ts';
 
 type Options = Record<string, unknown>;
-type TaskView = Pick<TaskSpecOptions, 'labels' | 'unique'> & { readonly scheduleId?: string };
+type TaskView = Pick<TaskSpecOptions, 'labels' | 'unique' | 'headers'> & {
+  readonly id: string;
+  readonly scheduleId?: string;
+};
 
 /** The options of a copy, as a request gives them. The copy has no dates and no delay. */
 export function copyOptions(task: TaskView): Options & { readonly unique?: Pick<Unique, 'key'> } {
   // The copy is not a run of the schedule, so it does not get the schedule's label.
   const labels = { ...task.labels };
   if (task.scheduleId !== undefined) delete labels['schedule'];
+  const headers = { ...task.headers };
+  const dueAt = findDueTime(task.id, task.scheduleId ?? '');
+  if (dueAt !== null) headers[DUE_TIME_HEADER] = dueAt;
 
   const unique = copyUnique(task.unique);
-  return pickOptions(lacking(REQUEST_ROWS, 'time'), { ...task, labels, unique, delay: 0 });
+  return pickOptions(lacking(REQUEST_ROWS, 'time'), { ...task, labels, headers, unique, delay: 0 });
 }
 
 /** The options in the `run` of a copied program or container, such as `env`. */

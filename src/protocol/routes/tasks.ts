@@ -87,7 +87,7 @@ export const taskRoutes = {
     path: '/v1/tasks/:id/rerun',
     admission: 'submit',
     summary:
-      'Submit a copy of a finished task, with the same input and options. A repeated request with the same `id` for the copy creates only one task',
+      'Submit a copy of a finished task, with the same input and options. A failed or cancelled task is refused, unless it is outdated, undone or past its deadline. A repeated request with the same `id` for the copy creates only one task',
   },
   cancelTasks: {
     ...SUBMIT,

@@ -455,6 +455,10 @@ export const OptionalViewFieldsSchema = Type.Partial(
         'The service that the task belongs to, if the task is an instance or a `beforeRollout` task',
     }),
     scheduleId: Type.String({ description: 'The schedule that has submitted the task' }),
+    startedBy: Type.String({
+      description:
+        "The name of the token that has started this run of a schedule by hand. `submittedBy` stays the schedule's token, whose rights the run has",
+    }),
     canChange: Type.Boolean({
       ...INTERNAL,
       description: 'Whether the caller may cancel and retry this workflow or array',

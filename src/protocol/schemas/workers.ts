@@ -470,6 +470,9 @@ export const AssignmentFields = {
     { description: "The application's login for the registry from which the image is pulled" },
   ),
   submittedAt: Type.Number({ description: 'When the task was submitted. Only set for handlers' }),
+  scheduledAt: Type.Number({
+    description: "The due time of a schedule's run, or of its copy. Only set for handlers",
+  }),
   queue: Type.String({
     description:
       "The task's queue. Only set for handlers, and left out if the queue has the handler's name",

@@ -113,6 +113,12 @@ export const WorkflowViewSchema = Type.Object({
   scheduleId: Type.Optional(
     Type.String({ description: 'The schedule that has submitted the workflow' }),
   ),
+  startedBy: Type.Optional(
+    Type.String({
+      description:
+        "The name of the token that has started this run of a schedule by hand. `submittedBy` stays the schedule's token, whose rights the run has",
+    }),
+  ),
   submittedBy: Type.String(),
   submittedAt: Type.Number(),
   retriedAt: Type.Optional(Type.Number({ description: 'When the workflow was last retried' })),

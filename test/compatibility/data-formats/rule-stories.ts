@@ -92,6 +92,17 @@ const beginRefund = () =>
     .end('ship', 'failed')
     .run('refund');
 
+const PROGRAM = { type: 'exec', argv: ['false'], env: {}, cwd: null } as const;
+
+/** `first` succeeds, and then the task `a` runs and fails. */
+const failAfter = (task: ReturnType<typeof job>) =>
+  new RetryStory()
+    .start('first')
+    .end('first', 'succeeded')
+    .accepts(add(task))
+    .run('a')
+    .end('a', 'failed');
+
 export const RULE_STORIES: Partial<Record<Rule, Record<string, () => unknown>>> = {
   confirmedMismatches: {
     strikes() {
@@ -256,6 +267,22 @@ export const RULE_STORIES: Partial<Record<Rule, Record<string, () => unknown>>> 
 
   separateRollbacks: {
     running: () => beginRefund().apply(retry('ship')),
+    finished: () => beginRefund().end('refund', 'succeeded').apply(retry('ship')),
+  },
+
+  retriesWithoutDependencies: {
+    retry: () =>
+      failAfter(job('a', {}, 'first'))
+        .accepts(deleteTask('first'))
+        .apply(retry('a')),
+    program: () => failAfter({ ...job('a', {}, 'first'), run: PROGRAM }),
+  },
+
+  manualRunCallers: {
+    trigger: () =>
+      new RetryStory()
+        .accepts(putSchedule())
+        .accepts({ type: 'triggerSchedule', id: S, taskId: A, actor: 'ann' }),
   },
 
   deletedDescendants: {

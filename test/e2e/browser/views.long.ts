@@ -535,3 +535,43 @@ t.test('a retry after a rollback is refused, and then offered', async (t) => {
     t.equal((await client.getTask(`${id}:ship`)).state, 'succeeded');
   }
 });
+
+t.test('a refunded child asks before its retry, and a copy can replace its task', async (t) => {
+  const browser = await openBrowser(t);
+  if (browser === null) return;
+
+  const cluster = await InProcessCluster.open(t, 1);
+  const managers = [cluster.addressOf(1)];
+  const client = cluster.closing(new QuorateClient({ managers }));
+  const worker = new Worker({
+    managers,
+    dataDir: join(cluster.root, 'worker'),
+    logger: silentLogger,
+    handlers: {
+      async order(_, { step, runChildren }) {
+        await step('charge', () => 1, { undo: () => {} });
+        await runChildren('parcel', [{ name: 'ship', maxAttempts: 1 }]);
+      },
+      async ship(_, { step }) {
+        await step('label', () => 1);
+        throw new Error('the carrier is down');
+      },
+    },
+  });
+  await cluster.closing(worker).start();
+  await client.waitFor((await client.submit('order', null)).id);
+  const id = (await client.listTasks({ handler: 'ship' }))[0]?.id ?? '';
+
+  const { page } = await openPage(browser, `${managers[0]}/tasks/${id}`);
+  await page.getByRole('button', { name: 'Retry', exact: true }).click();
+  await page.getByRole('button', { name: 'Retry despite the rollback' }).waitFor();
+  t.match(await page.getByText('no longer waits for it').innerText(), /replaced its work\.$/);
+
+  await page.getByRole('button', { name: 'Edit and run again' }).click();
+  await page.getByText('This task has finished 1 step.').waitFor();
+  await page.getByRole('checkbox', { name: 'Delete the original' }).check();
+  const before = page.url();
+  await page.getByRole('button', { name: 'Submit', exact: true }).click();
+  await page.waitForURL(({ href }) => href !== before);
+  await t.rejects(client.getTask(id), { code: 'taskNotFound' });
+});

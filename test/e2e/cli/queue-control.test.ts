@@ -27,12 +27,18 @@ t.test('a token with --control-queues, quorate apply and quorate rerun', async (
   t.match(await apply('{ weight: 2 }'), /weight: 1 -> 2\n.*\[settingsKept\].*\(concurrency: 3\)/);
   t.match(await apply('{ concurrency: null }'), /concurrency: 3 -> \(none\)/);
 
-  await cluster.client.submit('mail-a', { to: 'ann' }, { id: 'hook' });
+  const unique = { key: 'hook', onConflict: 'replace' } as const;
+  await cluster.client.submit('mail-a', { to: 'ann' }, { id: 'hook', unique });
   t.match((await asWeb('rerun', 'hook')).stderr, /only a finished task can be rerun/);
 
   await cluster.client.cancel('hook');
+  t.match((await asWeb('rerun', 'hook')).stderr, /quorate retry hook/);
+
+  await cluster.client.submit('mail-a', { to: 'bob' }, { id: 'newer', unique });
+  await cluster.client.cancel('newer');
   t.match(await asWeb('rerun', 'hook', '--id', 'copy'), { stdout: 'copy\n', stderr: '' });
   t.match((await asWeb('rerun', 'hook', '--id', 'copy')).stderr, /was submitted before/);
+  await cluster.client.cancel('copy');
   const { stdout } = await asWeb('rerun', 'hook');
   t.match(await cluster.client.getTask(stdout.trim()), {
     submittedBy: 'web',

@@ -190,6 +190,7 @@ function describeSubmission(task: TaskView, wallMs: WallTime): Row[] {
     ['timeout', task.timeout === 0 ? 'none' : formatDuration(task.timeout)],
     ['submitted', `${formatTime(task.submittedAt)} (${age} ago)${submitter}`],
   ];
+  if (task.startedBy !== undefined) rows.push(['started by', `${task.startedBy}, by hand`]);
   for (const [label, text] of formatOtherOptions(task, formatTime, SHOWN_OPTIONS))
     rows.push([label, sanitize(text)]);
   return rows;

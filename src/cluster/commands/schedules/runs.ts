@@ -33,6 +33,7 @@ import {
 } from '../../../model/schedule.ts';
 import type { FullSpec, Task, TaskSpec } from '../../../model/task.ts';
 import { withOptions } from '../../../model/tasks/spec.ts';
+import { hasRule } from '../../../model/versions.ts';
 import { getEventQueues } from '../../state/events/recorder.ts';
 import { appendOutcome } from '../../state/schedules.ts';
 import type { ApplyContext, ClusterState } from '../../state/state.ts';
@@ -284,7 +285,7 @@ export function catchUpSchedule(
 /** Submits a task at once, even during a pause. Returns the submit's outcome if it adds none. */
 export function triggerSchedule(
   context: ApplyContext,
-  { id, taskId }: CommandOf<'triggerSchedule'>,
+  { id, taskId, actor = '' }: CommandOf<'triggerSchedule'>,
 ): Outcome {
   const { state, lookup } = context;
   const existing = state.schedules.get(id);
@@ -315,7 +316,11 @@ export function triggerSchedule(
   ];
   const spec = withOptions(
     { ...existing.task, id: taskId },
-    { scheduleId: id, links: earlier.length === 0 ? links : { ...links, dependsOn } },
+    {
+      scheduleId: id,
+      startedBy: hasRule(state, 'manualRunCallers') ? actor : '',
+      links: earlier.length === 0 ? links : { ...links, dependsOn },
+    },
   );
 
   const outcome = submit(context, spec);

@@ -55,6 +55,7 @@ import { holdUndosOfAncestors } from '../steps/held-undos.ts';
 import { noteUndoneChild } from '../steps/manual-retry.ts';
 import { beginUndoing, endUndoing, setForced } from '../steps/undo.ts';
 import { cancelHistory, endChildren, parkWaits } from '../steps/waits.ts';
+import { markRolledBack } from '../workflows/separate-rollbacks.ts';
 import {
   closeAttempt,
   endsUndoAfterDeadline,
@@ -67,6 +68,7 @@ import {
   withReason,
 } from './attempts.ts';
 import { requeue, setKeyClaim } from './create.ts';
+import { noteResultVariables } from './lost-dependencies.ts';
 import { hasBudget, scheduleNextAttempt } from './next-attempt.ts';
 
 /** Whether a task must wait for its children to stop. Children cancelled by force do not count. */
@@ -443,6 +445,7 @@ export function finishTask(
   const { state: finalState, result } = hasUndoBegun(task)
     ? endUndoing(context, task, givenState, givenResult ?? NO_RESULT)
     : { state: givenState, result: givenResult };
+  if (finalState !== 'succeeded') noteResultVariables(context, task);
   changeTask(context, task, {
     state: finalState,
     backoffUntil: 0,
@@ -462,6 +465,7 @@ export function finishTask(
   if (hasHistory(task)) noteUndoneChild(context, task);
   if (getUndoState(task) === 'outstanding') holdUndosOfAncestors(context, task);
   archiveTask(context, task, finalState, ranMs);
+  if (task.own.links?.dependsOn.length) markRolledBack(context, task);
   notifyOwner(context, task);
 }
 
@@ -505,7 +509,8 @@ function archiveTask(
     getUndoState(finished) === 'outstanding' ? UNTIL_UNDONE : 0,
   );
   const mayShareErrors = hasRule(state, 'sharedErrors');
-  addFinished(state.finished, finished, keepUntil, { mayShareErrors });
+  const marksRollbacks = hasRule(state, 'separateRollbacks');
+  addFinished(state.finished, finished, keepUntil, { mayShareErrors, marksRollbacks });
   if (
     nextKeyHolder !== null &&
     enqueueUnlessBlocked(state, state.tasks.get(nextKeyHolder) as TaskEntry)

@@ -60,10 +60,11 @@ export function reopen(
 
   // A member of a workflow takes its unique key only when its dependencies are met.
   const lacksKey = (unique !== null && links?.parent !== undefined) || undefined;
+  const hadNoVariables = skipsDependencies && links?.hadNoVariables;
+  const keptState = { lacksKey, skipsDependencies, hadNoVariables };
   // Load the task's input and labels, and apply any correction of the cluster's date to its dates.
   const spec = withOptions(withCorrection(state, readTexts(state, finished)), {
-    links:
-      links && withLinkState(links, { ...NO_LINK_STATE, ...changes, lacksKey, skipsDependencies }),
+    links: links && withLinkState(links, { ...NO_LINK_STATE, ...changes, ...keptState }),
     unique,
   });
   const status = {

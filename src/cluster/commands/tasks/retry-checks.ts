@@ -35,6 +35,7 @@ import { findForcedDescendant } from '../steps/forced-descendants.ts';
 import { findMissingChoice, findRetryObstacle } from '../steps/manual-retry.ts';
 import { getSearchCost } from '../workflows/end-tasks.ts';
 import { findUnfinishedDelete } from './delete-mark.ts';
+import { mayRunWithoutDependencies } from './lost-dependencies.ts';
 
 /** The work units (end-tasks.ts) spent so far. Each check adds its own cost. */
 export type Cost = { units: number };
@@ -116,20 +117,21 @@ export function checkTaskItself(
     : (findRetryObstacle(context, finished) ?? findForcedDescendant(context, finished));
   if (obstacle !== null) return rejected(id, obstacle);
 
+  const deadline = findMissedDeadline(state, finished);
+  if (deadline !== null) return { code: 'deadlineExceeded', taskId: id, deadline };
+
+  const missingChoice = fresh || abortedSteps ? null : findMissingChoice(context, finished);
+  return missingChoice === null ? null : rejected(id, missingChoice);
+}
+
+/** The deadline that would end this finished task at once if it were retried, or null. */
+export function findMissedDeadline(state: ClusterState, finished: Task): Deadline | null {
   const retried = withStatus(withCorrection(state, finished), {
     state: 'pending',
     finishedAt: null,
     result: null,
   });
-  if (isOverdue(retried, state.nowMs))
-    return {
-      code: 'deadlineExceeded',
-      taskId: id,
-      deadline: nextDeadline(retried)?.deadline as Deadline,
-    };
-
-  const missingChoice = fresh || abortedSteps ? null : findMissingChoice(context, finished);
-  return missingChoice === null ? null : rejected(id, missingChoice);
+  return isOverdue(retried, state.nowMs) ? (nextDeadline(retried)?.deadline as Deadline) : null;
 }
 
 /** The tasks that the cluster creates for services and volumes cannot be retried. */
@@ -234,8 +236,11 @@ export function findMissingDependency(context: Reader, task: Task): TaskId | nul
 }
 
 /** An undoing waits for no dependency, so a dependency that is gone must not prevent it. */
-export const maySkipDependencies = ({ state }: ApplyContext, task: Task, choices: StepChoices) =>
-  (choices.isForUndo || onlyUndoes(task, choices)) && hasRule(state, 'undoingWithoutDependencies');
+export function maySkipDependencies(reader: Reader, task: Task, choices: StepChoices): boolean {
+  if (choices.isForUndo || onlyUndoes(task, choices))
+    return hasRule(reader.state, 'undoingWithoutDependencies');
+  return mayRunWithoutDependencies(reader, task);
+}
 
 /**
  * Refuses a retry that could deadlock in an ordered group. Suppose that B depends on the failed

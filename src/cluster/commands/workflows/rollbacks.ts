@@ -15,13 +15,19 @@ import type { TaskId } from '../../../model/ids.ts';
 import type { Condition, Task } from '../../../model/task.ts';
 import {
   conditionOf,
-  getEnding,
-  getTally,
   isComplete,
   ROLLBACK_CONDITIONS,
   workflowOf,
 } from '../../../model/workflow.ts';
-import { findTaskOrRemains, listMembers, type Reader } from '../../queries/workflows/workflows.ts';
+import { findParent } from '../../queries/steps/parents.ts';
+import {
+  hasAttemptSince,
+  hasBegun,
+  hasFailed,
+  hasRunAfter,
+  hasSuccess,
+} from '../../queries/workflows/runs.ts';
+import { listMembers, type Reader } from '../../queries/workflows/workflows.ts';
 import {
   adviseAfterRollback,
   listDependencyIds,
@@ -66,13 +72,6 @@ export function runsWorkAgain(task: Task, choices: StepChoices): boolean {
   return !isComplete(task) && !onlyUndoes(task, choices);
 }
 
-/** The workflow or array of which the task is a member. */
-export function findParent(reader: Reader, { own, submitted }: Task): Task | null {
-  const parent = own.links?.parent && findTaskOrRemains(reader, own.links.parent);
-  // A workflow that is younger than its member has only reused the id.
-  return parent && parent.submitted.revision <= submitted.revision ? parent : null;
-}
-
 /** PERF: a bulk retry asks for each of up to 20,000 members. A reader lasts for one batch. */
 const knownRollbacks = new WeakMap<Reader, Map<TaskId, Rollback | null>>();
 
@@ -106,11 +105,6 @@ function findRollback(reader: Reader, workflow: Task): Rollback | null {
   return rollback === undefined ? null : { id: rollback.id, reactions };
 }
 
-export function hasRunAfter(reader: Reader, task: Task, { status: failure }: Task): boolean {
-  if (!hasBegun(reader, task)) return hasAttemptSince(reader, task, failure.finishedAt ?? 0);
-  return task.status.finishedAt === null || task.status.finishedSeq > failure.finishedSeq;
-}
-
 /** A fallback also reacts to a failure, but it is ordinary work if a rollback has followed it. */
 function findReactions(members: readonly Task[], rollbacks: readonly Task[]): Set<TaskId> {
   const followed = new Set(rollbacks.flatMap(listDependencyIds));
@@ -127,37 +121,3 @@ function findReactions(members: readonly Task[], rollbacks: readonly Task[]): Se
 
 const hasCondition = ({ own }: Task, conditions: readonly Condition[]): boolean =>
   own.links?.dependsOn.some((dependency) => conditions.includes(conditionOf(dependency))) === true;
-
-/** An unfinished array stays pending while its elements run. */
-function hasBegun({ state: { graph } }: Reader, task: Task): boolean {
-  const array = graph.workflows.get(task.id);
-  if (array === undefined) return getEnding(task).hasRun;
-  return array.record.ran > 0 || [...array.members].some(({ isActive }) => isActive);
-}
-
-/** A retry makes a task look as if it had not begun, but keeps the list of its attempts. */
-function hasAttemptSince(reader: Reader, task: Task, sinceMs: number): boolean {
-  const { attempts, retriedAt } = task.status;
-  if (task.options.kind !== 'workflow')
-    return attempts.some(({ finishedAt }) => finishedAt !== null && finishedAt >= sinceMs);
-
-  // PERF: an array that still waits for its dependencies has no elements to look for.
-  const hasElements = retriedAt > 0 || !!reader.state.graph.workflows.get(task.id)?.members.size;
-  return (
-    hasElements &&
-    listMembers(reader, task, 0).some(
-      ({ task: element }) => element !== null && hasAttemptSince(reader, element, sinceMs),
-    )
-  );
-}
-
-export const hasFailed = (task: Task): boolean =>
-  ['failed', 'cancelled'].includes(getEnding(task).outcome);
-
-/** An array that has failed can have elements that have succeeded. */
-export function hasSuccess(task: Task): boolean {
-  if (task.status.finishedAt === null) return false;
-  return task.options.kind === 'workflow'
-    ? getTally(task).succeeded > 0
-    : task.status.state === 'succeeded';
-}

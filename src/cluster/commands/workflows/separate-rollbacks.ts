@@ -7,25 +7,39 @@
  * *root* of the failed task: its outermost workflow, or else the task itself.
  *
  * - An unfinished rollback is in the graph of dependencies.
- * - A finished rollback takes a search, which only the leader makes.
+ * - A finished rollback has left the mark `rolledBackBy` on the root, because the rollback will expire
+ *   long before the failure does.
+ * - Earlier releases have left no mark, so the leader searches among the tasks that they have finished.
  */
 
 import type { TaskId } from '../../../model/ids.ts';
 import type { Task } from '../../../model/task.ts';
-import { conditionOf, dependencyId, isRollbackCondition } from '../../../model/workflow.ts';
+import { withStatus } from '../../../model/tasks/spec.ts';
+import { hasRule } from '../../../model/versions.ts';
+import {
+  conditionOf,
+  dependencyId,
+  isOutside,
+  isRollbackCondition,
+} from '../../../model/workflow.ts';
+import { findParent } from '../../queries/steps/parents.ts';
+import { hasFailed, hasRunAfter, hasSuccess } from '../../queries/workflows/runs.ts';
 import { findTaskOrRemains, type Reader } from '../../queries/workflows/workflows.ts';
+import type { ApplyContext } from '../../state/state.ts';
+import { changeTask } from '../../state/tasks/change.ts';
+import { findSlot, Slot } from '../../state/tasks/finished.ts';
 import type { Target } from '../../state/workflows/graph-node.ts';
-import { listDependencyIds } from '../tasks/retry-checks.ts';
-import { findParent, hasFailed, hasRunAfter, hasSuccess } from './rollbacks.ts';
 
 export interface Root {
   readonly id: TaskId;
   readonly isWorkflow: boolean;
+  readonly rolledBackBy: TaskId | null;
 }
 
-export const toRoot = ({ id, options }: Task): Root => ({
+export const toRoot = ({ id, options, status }: Task): Root => ({
   id,
   isWorkflow: options.kind === 'workflow',
+  rolledBackBy: status.rolledBackBy,
 });
 
 export function findOutermost(reader: Reader, task: Task): Task {
@@ -35,24 +49,38 @@ export function findOutermost(reader: Reader, task: Task): Task {
 
 /** The roots of the failures after which this task has run as a separate rollback. */
 export function listRolledBack(reader: Reader, rollback: Task): Task[] {
-  const dependsOn = rollback.own.links?.dependsOn ?? [];
+  const { dependsOn = [], parent } = rollback.own.links ?? {};
 
   return dependsOn.flatMap((dependency) => {
     const on = conditionOf(dependency);
-    const failed = isRollbackCondition(on) && findTaskOrRemains(reader, dependencyId(dependency));
+    if (!isRollbackCondition(on) || !isOutside(dependencyId(dependency), parent)) return [];
+    const failed = findTaskOrRemains(reader, dependencyId(dependency));
     // A task that was submitted later has only reused the dependency's id.
     if (!failed || failed.submitted.revision > rollback.submitted.revision) return [];
     if (!hasFailed(failed) || (on === 'always' && !followsOtherWork(reader, failed))) return [];
 
-    const root = findOutermost(reader, failed);
-    const isSeparate = root.id !== findOutermost(reader, rollback).id;
-    return isSeparate && hasRunAfter(reader, rollback, failed) ? [root] : [];
+    return hasRunAfter(reader, rollback, failed) ? [findOutermost(reader, failed)] : [];
   });
+}
+
+/** Called when a task with dependencies has finished. */
+export function markRolledBack(context: ApplyContext, rollback: Task): void {
+  const { state, lookup } = context;
+  if (!hasRule(state, 'separateRollbacks')) return;
+
+  const mark = { rolledBackBy: rollback.id };
+  for (const id of new Set(listRolledBack(context, rollback).map((root) => root.id))) {
+    const unfinished = state.tasks.get(id);
+    const slot = findSlot(state.finished, id, lookup);
+    if (unfinished !== undefined) changeTask(context, unfinished, mark);
+    else if (slot !== null) Slot.rewrite(state.finished, slot, withStatus(slot.getTask(), mark));
+  }
 }
 
 /** A cleanup does no harm if the retry repeats all the work that the cleanup could have removed. */
 function followsOtherWork(reader: Reader, failed: Task): boolean {
-  const earlier = listDependencyIds(failed).map((id) => findTaskOrRemains(reader, id));
+  const dependsOn = failed.own.links?.dependsOn ?? [];
+  const earlier = dependsOn.map((one) => findTaskOrRemains(reader, dependencyId(one)));
   return [failed, ...earlier].some((task) => task === null || hasSuccess(task));
 }
 
@@ -62,6 +90,7 @@ export function findSeparateRollback(
   root: Root,
   finishedIds: Iterable<TaskId> = [],
 ): TaskId | null {
+  if (root.rolledBackBy !== null) return root.rolledBackBy;
   for (const id of [...finishedIds, ...listUnfinishedRollbacks(reader, root)]) {
     const rollback = findTaskOrRemains(reader, id);
     if (rollback && listRolledBack(reader, rollback).some(({ id }) => id === root.id)) return id;
@@ -84,8 +113,6 @@ const failedTargets = new WeakMap<Reader, Target[]>();
 
 /** The failed and cancelled tasks on which an unfinished task outside their workflow may depend. */
 function listFailedTargets(reader: Reader): Target[] {
-  const isOutside = (id: TaskId, workflowId: TaskId | undefined): boolean =>
-    workflowId === undefined || !id.startsWith(`${workflowId}:`);
   const isWanted = ({ id, end, edges }: Target): boolean =>
     end !== null &&
     end.outcome !== 'succeeded' &&

@@ -7,7 +7,7 @@
 import { toSchedulingQueue } from '../../../model/queue.ts';
 import type { ClusterTime } from '../../../model/time.ts';
 import { getOrCreate } from '../../../model/util/multimap.ts';
-import { workflowOf } from '../../../model/workflow.ts';
+import { isComplete, workflowOf } from '../../../model/workflow.ts';
 import { getQueueSettings } from '../../state/queues/table.ts';
 import type { ClusterState } from '../../state/state.ts';
 import { type OutcomeCounts, readPack, type Slot } from '../../state/tasks/finished.ts';
@@ -24,12 +24,17 @@ export const isKeptFailure = (state: ClusterState, slot: SlotGroup): boolean =>
   lacksRetention(state, slot.queue);
 
 /**
- * A workflow counts under the queue of its first member. If that queue lets failures expire and
- * another does not, the workflow must stay, because its members cannot be retried without it.
+ * A failed member cannot be retried without its workflow. So the workflow must stay even if it has
+ * succeeded because of `allowFailure`, or if the queue of its first member, under which it counts,
+ * lets failures expire. The workflow of a task's children stays only for as long as its owner needs it.
  */
 export function hasKeptMembers(state: ClusterState, slot: Slot): boolean {
-  if (slot.state !== 'failed' || slot.kind !== 'workflow') return false;
-  const uses = workflowOf(slot.getTask())?.uses ?? [];
+  if (slot.kind !== 'workflow' || slot.state === 'cancelled') return false;
+  const task = slot.getTask();
+  const isOptionalWork = slot.state === 'succeeded' && task.own.links?.owner !== undefined;
+  if (isComplete(task) || isOptionalWork) return false;
+
+  const uses = workflowOf(task)?.uses ?? [];
   return uses.some(({ queue }) => lacksRetention(state, queue));
 }
 

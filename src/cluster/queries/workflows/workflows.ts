@@ -30,6 +30,7 @@ import {
   getTally,
   type MemberState,
   memberId,
+  wantsResult,
   workflowOf,
   workflowSize,
 } from '../../../model/workflow.ts';
@@ -50,9 +51,6 @@ export const dependencyView = (dependency: Dependency) => ({
   on: conditionOf(dependency),
   ...(wantsResult(dependency) ? null : { results: false }),
 });
-
-const wantsResult = (dependency: Dependency): boolean =>
-  typeof dependency === 'string' || dependency.results !== false;
 
 /** How many members of each workflow are on nodes. PERF: O(tasks on nodes). */
 export function countActiveMembers({ nodes, graph }: ClusterState): Map<TaskId, number> {
@@ -76,7 +74,7 @@ export function countActiveMembers({ nodes, graph }: ClusterState): Map<TaskId, 
 export function workflowView(state: ClusterState, task: Task, active: ReadonlyMap<TaskId, number>) {
   const { id } = task;
   const { links, labels } = readTexts(state, task).own;
-  const { scheduleId, submittedBy } = task.options;
+  const { scheduleId, startedBy, submittedBy } = task.options;
 
   const workflow = workflowOf(task) as WorkflowSpec;
   // The graph counts the members of an unfinished workflow. A finished task has its own counts.
@@ -105,6 +103,7 @@ export function workflowView(state: ClusterState, task: Task, active: ReadonlyMa
     error: task.status.result?.error ?? null,
     notRetried,
     ...(scheduleId !== '' && { scheduleId }),
+    ...(startedBy !== '' && { startedBy }),
     submittedBy,
     submittedAt: toDate(state, task.submitted.at) as number,
     ...(task.status.retriedAt > 0 && { retriedAt: toDate(state, task.status.retriedAt) as number }),
@@ -178,12 +177,16 @@ export function getCountedState(
   return isRunning ? 'running' : getMemberState(view);
 }
 
-/** The dependencies whose results an unfinished task gets. An element has those of its array. */
-function getSources({ tasks }: ClusterState, { own: { links } }: TaskSpec): readonly Dependency[] {
-  const sourceLinks =
-    links?.isElement === true ? tasks.get(links.parent as TaskId)?.own.links : links;
-  return sourceLinks?.dependsOn ?? [];
-}
+/** The links with the dependencies of an unfinished task. An element has those of its array. */
+const getSourceLinks = ({ tasks }: ClusterState, { own: { links } }: TaskSpec) =>
+  links?.isElement === true ? tasks.get(links.parent as TaskId)?.own.links : links;
+
+const getSources = (state: ClusterState, spec: TaskSpec): readonly Dependency[] =>
+  getSourceLinks(state, spec)?.dependsOn ?? [];
+
+/** Whether an unfinished task was retried after one of its dependencies had been removed. */
+export const lacksDependency = (state: ClusterState, spec: TaskSpec): boolean =>
+  getSourceLinks(state, spec)?.skipsDependencies === true;
 
 /** The most links of a span. Each may need a disk read, and OpenTelemetry's SDK keeps only 128. */
 const MAX_LINKS = 32;
@@ -210,7 +213,7 @@ export const hasResults = (state: ClusterState, spec: TaskSpec): boolean =>
  * members. Each result comes with its position: `[2, 5]` is member 5 of dependency 2. `from` is
  * the position at which to begin, so that a caller can continue with the next page.
  */
-export function* listResults(reader: Reader, spec: TaskSpec, from: number[]) {
+export function* listResults(reader: Reader, spec: Task, from: number[]) {
   const [first = 0, ...withinFirst] = from;
   const sources = getSources(reader.state, spec);
   for (let index = first; index < sources.length; index++) {
@@ -219,7 +222,10 @@ export function* listResults(reader: Reader, spec: TaskSpec, from: number[]) {
 
     const id = dependencyId(source);
     const innerFrom = index === first ? withinFirst : [];
-    yield* resultsOf(reader, id, findTaskOrRemains(reader, id), [index], innerFrom);
+    const found = findTaskOrRemains(reader, id);
+    // If the dependency is gone, a later task may have reused its id.
+    const isReused = found !== null && found.submitted.revision > spec.submitted.revision;
+    yield* resultsOf(reader, id, isReused ? null : found, [index], innerFrom);
   }
 }
 

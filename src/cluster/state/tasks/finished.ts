@@ -48,6 +48,7 @@ import { FinishedPack, getLines, PACK_BYTES, type Tombstone } from './finished-p
 import {
   addToSummary,
   headBytes,
+  MARKS_ROLLBACKS,
   type PackSummary,
   sealSummary,
   toPackSummary,
@@ -254,7 +255,7 @@ export function addFinished(
   finished: FinishedTasks,
   task: FullTask,
   keepUntil: ClusterTime,
-  { mayShareErrors = false } = {},
+  { mayShareErrors = false, marksRollbacks = false } = {},
 ): void {
   const { finishedSeq } = task.status;
   if (!finished.open?.accepts(finishedSeq)) closePack(finished);
@@ -266,6 +267,7 @@ export function addFinished(
   const offset = header.ids.length;
   let head: PackSummary;
   if (offset === 0) {
+    if (marksRollbacks) header.hashes.push(MARKS_ROLLBACKS);
     open.add(task, queueOf(task), keepUntil, mayShareErrors);
     head = toPackSummary(header);
     heads.push(head);

@@ -59,6 +59,8 @@ export const hasHash = ({ hashes }: PackSummary, hash: number): boolean => hashe
 export const handlerHash = (name: string): number => hashString(`h ${name}`);
 export const uniqueKeyHash = (key: string): number => hashString(`u ${key}`);
 export const causeHash = (id: string): number => hashString(`c ${id}`);
+/** Is among the hashes of a pack whose rollbacks have all left a mark (separate-rollbacks.ts). */
+export const MARKS_ROLLBACKS = hashString('r');
 export const labelHash = (label: string, value: string): number =>
   hashString(`l ${label} ${value}`);
 

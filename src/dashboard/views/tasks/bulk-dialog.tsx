@@ -190,7 +190,7 @@ const Confirmation = ({
   </div>
 );
 
-const Rejections = ({
+export const Rejections = ({
   label,
   rejected,
   rejectedCount,

@@ -2,13 +2,14 @@ import { useState } from 'preact/hooks';
 import { ABORTED_STEPS_FLAG, type AbortedStepsChoice } from '../../../model/steps/history.ts';
 import { hasFailedUndo } from '../../../model/steps/undo.ts';
 import { pluralize } from '../../../model/text/counts.ts';
-import type { TaskView } from '../../../protocol/schemas/tasks.ts';
+import type { TaskRejection, TaskView } from '../../../protocol/schemas/tasks.ts';
 import { ActionButton, ConfirmButton } from '../../components/action-button.tsx';
 import { RollbackChoice } from '../../components/workflows/rollback-choice.tsx';
 import { useAction, useQuery } from '../../hooks.ts';
 import type { Caller } from '../../rights.ts';
 import { write } from '../../write.ts';
 import { CANCEL, cancelTask, describeDenial, RETRY, RUN_NOW, runNow } from './actions.ts';
+import { Rejections } from './bulk-dialog.tsx';
 import { SubmitButton } from './submit-dialog.tsx';
 
 const POLL_MS = 10_000;
@@ -40,6 +41,7 @@ export function TaskButtons({
   const act = useAction(refresh);
   /** How many tasks had ended because of this one, when it was retried. */
   const [dependents, setDependents] = useState(0);
+  const [rejected, setRejected] = useState<TaskRejection[]>([]);
 
   /** A retry can be refused twice, so the first choice is sent again with the second. */
   const [choices, setChoices] = useState<RetryChoices>({});
@@ -51,8 +53,9 @@ export function TaskButtons({
     setDependents(response.dependents?.length ?? 0);
   };
   const retryDependents = async (): Promise<void> => {
-    await write('retryTask', { params: { id }, query: { dependents: 'retry' } });
+    const response = await write('retryTask', { params: { id }, query: { dependents: 'retry' } });
     setDependents(0);
+    setRejected(response.rejectedDependents ?? []);
   };
 
   const mayRun = useWorkflowAllowsRun(task);
@@ -106,6 +109,9 @@ export function TaskButtons({
             Keep their values
           </ActionButton>
         </p>
+      )}
+      {rejected.length > 0 && (
+        <Rejections label="Not retried" rejected={rejected} rejectedCount={rejected.length} />
       )}
       {dependents > 0 && (
         <p role="status" class="task-notice">

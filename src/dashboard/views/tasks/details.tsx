@@ -55,6 +55,7 @@ function getLinks(task: TaskView) {
     Node: link('nodes', task.nodeId),
     Workflow: link('workflows', task.workflowId),
     Schedule: link('schedules', task.scheduleId),
+    'Started by hand': task.startedBy && `by ${task.startedBy}`,
     Service: link('services', task.serviceId),
     Group: filterLink({ queue, group }, group),
     'Unique key': unique && filterLink({ ...ofKind, queue, key: unique.key }, unique.key),

@@ -13,6 +13,7 @@ import { type Caller, canRunPrograms } from '../../rights.ts';
 import { linkTo, navigate } from '../../router.ts';
 import { UnknownOutcome, write } from '../../write.ts';
 import { type Draft, EMPTY_DRAFT, toDraft, toRequest } from './draft.ts';
+import { deleteOriginal, OriginalNotice } from './original.tsx';
 
 interface Props {
   readonly caller: Caller;
@@ -66,7 +67,11 @@ function checkScope({ scope }: Caller, { run, queue = defaultQueue(run) }: TaskR
 }
 
 /** Submits the form, and then opens the page of the new task or focuses the field with an error. */
-function useSubmission(caller: Caller, createRequest: () => TaskRequest) {
+function useSubmission(
+  caller: Caller,
+  createRequest: () => TaskRequest,
+  replaced: TaskView | null,
+) {
   // Every try from this form has the same id, so that it never creates two tasks.
   const [ownId] = useState(() => createUuid());
   const [controller] = useState(() => new AbortController());
@@ -86,17 +91,18 @@ function useSubmission(caller: Caller, createRequest: () => TaskRequest) {
     const body = { id: ownId, ...createRequest() };
     checkScope(caller, body);
 
-    const showTask = (id: string): void => {
+    const showTask = async (id: string): Promise<void> => {
+      if (replaced !== null) await deleteOriginal(replaced);
       if (!controller.signal.aborted) navigate(linkTo(['tasks', id]));
     };
     try {
       const { id, existing } = await write('submitTask', { body }, controller.signal);
       if (existing && id !== ownId) setExistingId(id);
-      else showTask(id);
+      else await showTask(id);
     } catch (error) {
       // An earlier try may have arrived. Since then the task has failed, or the form was changed.
       const { code } = error as ApiError;
-      if (body.id === ownId && code === 'taskFinished') showTask(ownId);
+      if (body.id === ownId && code === 'taskFinished') await showTask(ownId);
       else if (body.id === ownId && code === 'taskConflict') setExistingId(ownId);
       else throw error;
     }
@@ -118,8 +124,11 @@ function SubmitDialog({ caller, task, preset, onClose }: Props & { readonly onCl
       : toDraft(task),
   );
   const [draft, setDraft] = useState(initial);
-  const { dialog, ownId, existingId, isBusy, error, submit } = useSubmission(caller, () =>
-    toRequest(draft, originalRun),
+  const [deletesOriginal, setDeletesOriginal] = useState(false);
+  const { dialog, ownId, existingId, isBusy, error, submit } = useSubmission(
+    caller,
+    () => toRequest(draft, originalRun),
+    deletesOriginal ? (task ?? null) : null,
   );
 
   const [errorField, errorText] = error === null ? [] : locateError(error);
@@ -143,6 +152,9 @@ function SubmitDialog({ caller, task, preset, onClose }: Props & { readonly onCl
     <Dialog element={dialog} title={task ? 'Run again' : 'Submit a task'} onClose={onClose}>
       <Form act={submit}>
         {task !== undefined && <p class="quiet">{describeCopy(task)}</p>}
+        {task !== undefined && (
+          <OriginalNotice task={task} deletes={deletesOriginal} onChange={setDeletesOriginal} />
+        )}
         {task === undefined && canRunPrograms(caller) && (
           <Choice label="It runs" value={draft.type} titles={TYPES} onChange={set('type')} />
         )}

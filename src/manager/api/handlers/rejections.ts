@@ -73,7 +73,7 @@ const REJECTIONS: {
     code,
     message:
       command.type === 'retry'
-        ? `task ${taskId} has succeeded: to run it again, submit it under another id`
+        ? `task ${taskId} has succeeded: to run it again, use ${shell`quorate rerun ${taskId}`}, or submit it under another id`
         : `task ${taskId} is ${state} already: there is nothing to ${command.type}`,
   }),
   taskNotFinished: ({ code, taskId, state }, { command }) => ({
@@ -112,9 +112,12 @@ const REJECTIONS: {
     const message = `task ${taskId} cannot ${verb} before its deadline (${deadline}): submit the task with a later deadline`;
     return { code, message };
   },
-  dependencyNotFound: ({ code, taskId, dependency }) => ({
+  dependencyNotFound: ({ code, taskId, dependency }, { command }) => ({
     code,
-    message: `task ${taskId} depends on ${dependency}, and there is no such task: it was never submitted, or was deleted. Submit the dependency first, or submit both tasks in one workflow`,
+    message:
+      command.type === 'retry'
+        ? `task ${taskId} cannot be retried: it needs the outcome or the value of its dependency ${dependency}, which is no longer kept. Submit it as a new task`
+        : `task ${taskId} depends on ${dependency}, and there is no such task: it was never submitted, or was deleted. Submit the dependency first, or submit both tasks in one workflow`,
   }),
 
   queueFull: ({ code, queue, maxPending }, { command }) => ({

@@ -17,6 +17,7 @@ import { declaresPrefetch } from '../../../cluster/queries/tasks/prefetch.ts';
 import {
   getDependencyTraces,
   hasResults,
+  lacksDependency,
   type Reader,
 } from '../../../cluster/queries/workflows/workflows.ts';
 import { getQueueSettings } from '../../../cluster/state/queues/table.ts';
@@ -34,6 +35,7 @@ import {
   type Task,
   type TaskSpec,
 } from '../../../model/task.ts';
+import { findDueTime } from '../../../model/tasks/due-time.ts';
 import { hasRule } from '../../../model/versions.ts';
 import { arraySize, getArrayIndex, workflowOf } from '../../../model/workflow.ts';
 import { fillRun, getCombination } from '../../../model/workflow-parameters.ts';
@@ -65,7 +67,7 @@ export function withContext(given: Assignment, spec: FullTask, reader: Reader): 
 
 function withJob(given: Assignment, spec: FullTask, { state, lookup }: Reader): Assignment {
   addSubmit(given, spec, state);
-  const assignment = withRateLimits(given, spec, state);
+  const assignment = withDueTime(withRateLimits(given, spec, state), spec, state);
   if (spec.run.type === 'handler') addHistory(assignment, spec, { state, lookup });
   // Only a task with dependencies, or in a workflow or array, has links.
   if (spec.own.links === null) return withSecrets(assignment, spec, state);
@@ -73,10 +75,39 @@ function withJob(given: Assignment, spec: FullTask, { state, lookup }: Reader): 
   const dependencyTraces = getDependencyTraces({ state, lookup }, spec);
   return {
     // Parameters are filled in first: they can be part of the image name, which selects the login.
-    ...withSecrets(withParents(assignment, spec, state), spec, state),
-    ...(hasResults(state, spec) ? { hasResults: true } : null),
+    ...withResults(withSecrets(withParents(assignment, spec, state), spec, state), spec, state),
     ...(dependencyTraces && { dependencyTraces }),
   };
+}
+
+/** Reading this file fails, and its name says why (cluster/commands/tasks/lost-dependencies.ts). */
+const MISSING_RESULTS_FILE = '/dev/null/the-results-of-the-dependencies-are-no-longer-kept';
+
+function withResults(assignment: Assignment, spec: TaskSpec, state: ClusterState): Assignment {
+  if (!hasResults(state, spec)) return assignment;
+  return spec.run.type !== 'handler' && lacksDependency(state, spec)
+    ? withVariable(assignment, 'QUORATE_RESULTS_FILE', MISSING_RESULTS_FILE)
+    : { ...assignment, hasResults: true };
+}
+
+/** The members of a scheduled workflow or array have its due time. */
+function withDueTime(assignment: Assignment, spec: FullTask, { tasks }: ClusterState): Assignment {
+  let run: TaskSpec = spec;
+  while (run.own.links?.parent !== undefined) run = tasks.get(run.own.links.parent) as TaskSpec;
+
+  const dueTime = findDueTime(run.id, run.options.scheduleId, spec.own.headers);
+  if (dueTime === null) return assignment;
+  if (spec.run.type !== 'handler') return withVariable(assignment, 'QUORATE_SCHEDULED_AT', dueTime);
+
+  // A submitter may have written an impossible date into the header.
+  const scheduledAt = Date.parse(dueTime);
+  return Number.isNaN(scheduledAt) ? assignment : { ...assignment, scheduledAt };
+}
+
+function withVariable(assignment: Assignment, name: string, value: string): Assignment {
+  const { run } = assignment;
+  if (run.type === 'handler') return assignment;
+  return { ...assignment, run: { ...run, env: { ...run.env, [name]: value } } };
 }
 
 /**

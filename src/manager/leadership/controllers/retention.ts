@@ -32,6 +32,8 @@ import {
 } from '../../../cluster/queries/tasks/retention.ts';
 import type { ClusterState } from '../../../cluster/state/state.ts';
 import {
+  findHead,
+  OR_NEWER,
   type OutcomeCounts,
   type Slot,
   sumOutcomes,
@@ -47,6 +49,8 @@ import { KeptTasks, MAX_KEPT_SHARE } from './kept-tasks.ts';
 
 /** The pause after a pass that found little to delete. */
 const IDLE_INTERVAL_MS = 5000;
+/** Other workflows in the pack of a kept workflow can expire this much too late. */
+const REST_MS = 3_600_000;
 
 /** Finished tasks are numbered from 1, in the order in which they finished. */
 const FIRST_SEQ = 1;
@@ -70,6 +74,8 @@ export const taskRetentionController = (context: ControllerContext): Controller 
 class TaskRetention implements Controller {
   readonly #context: ControllerContext;
   readonly #kept = new KeptTasks();
+  /** For the groups in the summaries of packs. A pack gets a new summary when it changes. */
+  readonly #restsUntil = new WeakMap<SlotGroup, ClusterTime>();
   #nextPassAt: MonotonicTime = 0;
   /** The number of the finished task at which the pass continues. */
   #nextSeq = FIRST_SEQ;
@@ -121,10 +127,17 @@ class TaskRetention implements Controller {
     this.#updateExcess(state, limits.maxFinishedTasks);
 
     const findReason = (slot: SlotGroup) => this.#findReason(state, slot, limits, now.cluster);
-    const isDue = (slot: SlotGroup): boolean => findReason(slot) !== null;
+    const isDue = (slot: SlotGroup): boolean => {
+      const reason = findReason(slot);
+      const isResting = reason === 'age' && now.cluster < (this.#restsUntil.get(slot) ?? 0);
+      return reason !== null && !isResting;
+    };
     const countAndAccept = (slot: Slot): boolean => {
       const reason = findReason(slot);
-      if (reason === 'age' && limits.keepsFailures && hasKeptMembers(state, slot)) return false;
+      if (reason === 'age' && limits.keepsFailures && hasKeptMembers(state, slot)) {
+        this.#rest(state, slot, now.cluster);
+        return false;
+      }
       reduceExcess(reason === 'tooManyFailures' ? this.#failureExcess : this.#excess, slot);
       return true;
     };
@@ -191,6 +204,15 @@ class TaskRetention implements Controller {
     // index, every new success would be purged at once.
     const leavesRoom = kept.headBytes <= getMaxIndexBytes(state) / 2;
     this.#sparesFailures = this.#isFreeingHeap && (leavesRoom || this.#failureExcess.size > 0);
+  }
+
+  /** PERF: a succeeded workflow that stays for its members is always due, and each pass would read it. */
+  #rest({ finished }: ClusterState, slot: Slot, nowMs: ClusterTime): void {
+    const group = findHead(finished, slot.finishedSeq, OR_NEWER)?.groups.find(
+      ({ kind, queue, state }) =>
+        kind === 'workflow' && state === 'succeeded' && queue === slot.queue,
+    );
+    if (group !== undefined) this.#restsUntil.set(group, nowMs + REST_MS);
   }
 
   #updateExcess(state: ClusterState, maxFinishedTasks: number): void {

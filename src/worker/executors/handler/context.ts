@@ -56,6 +56,7 @@ export function createContext(run: HandlerRun): HandlerContext {
     priority: assignment.priority ?? 0,
     labels: assignment.labels ?? EMPTY_MAP,
     submittedAt: assignment.submittedAt ?? 0,
+    scheduledAt: assignment.scheduledAt ?? null,
     headers: assignment.headers ?? NO_HEADERS,
     attempt: assignment.attempt,
     maxAttempts: assignment.maxAttempts,

@@ -18,6 +18,7 @@ import { RECORD_LOST } from '../../../../src/model/task.ts';
 import { withOptions } from '../../../../src/model/tasks/spec.ts';
 import { RETRY_GRACE_MS } from '../../../../src/model/workflow.ts';
 import { submit } from '../../../support/cluster/replicas.ts';
+import { RetryStory } from '../../../support/cluster/retry-story.ts';
 import {
   A,
   add,
@@ -183,6 +184,36 @@ t.test('a retry needs the dependency that the task had', async () => {
 
   cluster.refuses(retry('b'), missing);
   cluster.accepts(submit('a')).refuses(retry('b'), missing);
+});
+
+t.test('a program that has run needs only the dependencies that gave it variables', async () => {
+  const run = { type: 'exec', argv: ['false'], env: {}, cwd: null } as const;
+  const cluster = new RetryStory().start('silent').end('silent', 'succeeded');
+  cluster.start('build').report('build', 'succeeded', { value: 'app.tar' });
+  for (const id of ['silent', 'build']) {
+    const after = `after-${id}`;
+    cluster
+      .accepts(add({ ...job(after, {}, id), run }))
+      .run(after)
+      .end(after, 'failed');
+    cluster.accepts(deleteTask(id));
+  }
+
+  cluster.refuses(retry('after-build'), { code: 'dependencyNotFound' });
+  cluster.accepts(retry('after-silent')).run('after-silent').end('after-silent', 'failed');
+  cluster.accepts(retry('after-silent'));
+});
+
+t.test('a task does not skip a dependency that runs again', async () => {
+  const cluster = new RetryStory().start('gone').end('gone', 'succeeded');
+  cluster.start('optional', { allowFailure: true }).end('optional', 'failed');
+  cluster
+    .accepts(add(job('a', {}, 'gone', 'optional')))
+    .run('a')
+    .end('a', 'failed');
+
+  cluster.accepts(deleteTask('gone'), retry('optional'));
+  cluster.refuses(retry('a'), { code: 'dependencyNotFound' });
 });
 
 t.test('a retried task does not go behind its dependent in an ordered group', async () => {

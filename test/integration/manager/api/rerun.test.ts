@@ -1,12 +1,15 @@
 /** `rerunTask` submits a copy of a finished task. */
 
+import { withContext } from '../../../../src/manager/leadership/assignments/update.ts';
 import { taskId } from '../../../../src/model/ids.ts';
 import { REQUEST_ROWS } from '../../../../src/model/options/task.ts';
 import { mayRunAgain } from '../../../../src/model/tasks/attempts.ts';
 import { must } from '../../../../src/model/util/invariant.ts';
 import type { TaskView } from '../../../../src/protocol/schemas/tasks.ts';
+import type { Assignment } from '../../../../src/protocol/schemas/workers.ts';
 import t from '../../../support/exact-tap.ts';
 import { handler, program } from '../../../support/manager/two-teams.ts';
+import { containing } from '../../../support/pattern.ts';
 import { callerOf, ServiceCluster } from '../../../support/services/service-cluster.ts';
 
 const WORK = handler('work');
@@ -31,9 +34,12 @@ async function open() {
     get: (id: string) => cluster.call('getTask', named(id)),
     rerun: (id: string, copyId?: string, context = {}) =>
       cluster.call('rerunTask', { ...named(id), body: { id: copyId } }, context),
-    async submitAndCancel(id: string, fields: object = {}, context = {}) {
-      await submit(id, fields, context);
-      await cancel(id);
+    /** Leaves a task that cannot be retried, whether or not a worker could run it. */
+    async submitOutdated(id: string, fields: object = {}, context = {}) {
+      for (const name of [id, `${id}-newer`]) {
+        await submit(name, { ...fields, unique: { key: id, onConflict: 'replace' } }, context);
+        await cancel(name);
+      }
     },
   };
 }
@@ -44,7 +50,7 @@ const optionsOf = (task: TaskView) =>
   );
 
 t.test('a copy has the input and the options of its task, but no dates', async (t) => {
-  const { cluster, submitAndCancel, rerun, get } = await open();
+  const { cluster, submitOutdated, rerun, get } = await open();
   const options = {
     queue: 'q',
     group: 'acme',
@@ -68,21 +74,28 @@ t.test('a copy has the input and the options of its task, but no dates', async (
 
   for (const [index, run] of runs.entries()) {
     await cluster.call('upsertQueue', { ...named('q'), body: { defaults: { timeout: '1m' } } });
-    await submitAndCancel(`t${index}`, { ...options, run });
+    await submitOutdated(`t${index}`, { ...options, run });
     await cluster.call('upsertQueue', { ...named('q'), body: { defaults: { maxAttempts: 9 } } });
 
     const original = await get(`t${index}`);
     const copy = await get((await rerun(original.id)).id);
-    t.strictSame(optionsOf(copy), { ...optionsOf(original), delay: 0, runAt: 0, deadline: 0 });
+    const unique = { ...original.unique, onConflict: 'reject' };
+    t.strictSame(optionsOf(copy), {
+      ...optionsOf(original),
+      unique,
+      delay: 0,
+      runAt: 0,
+      deadline: 0,
+    });
     t.strictSame(await get(original.id), original, 'the task itself is unchanged');
   }
 });
 
 t.test('a copy runs at most once if its task did, and only then', async (t) => {
-  const { cluster, submitAndCancel, rerun } = await open();
+  const { cluster, submitOutdated, rerun } = await open();
   await cluster.call('upsertQueue', { ...named('once'), body: { defaults: { maxAttempts: 1 } } });
-  await submitAndCancel('inherited', { queue: 'once', maxLostAttempts: 5 });
-  await submitAndCancel('explicit', { maxAttempts: 1, maxLostAttempts: 10 });
+  await submitOutdated('inherited', { queue: 'once', maxLostAttempts: 5 });
+  await submitOutdated('explicit', { maxAttempts: 1, maxLostAttempts: 10 });
 
   for (const [id, expected] of [
     ['inherited', false],
@@ -94,13 +107,13 @@ t.test('a copy runs at most once if its task did, and only then', async (t) => {
 });
 
 t.test('a repeat with the same id runs once, whatever has happened since', async (t) => {
-  const { cluster, submitAndCancel, submit, succeed, rerun } = await open();
-  await submitAndCancel('a', { unique: 'k' });
+  const { cluster, submitOutdated, submit, succeed, rerun } = await open();
+  await submitOutdated('a');
   t.match(await rerun('a', 'copy'), { id: 'copy', existing: false });
   t.match(await rerun('a', 'copy'), { id: 'copy', existing: true });
 
   await succeed('copy');
-  await cluster.call('retryTask', named('a'));
+  await submit('holder', { unique: 'a', delay: '1h' });
   await cluster.restartManager();
   t.match(await rerun('a', 'copy'), { id: 'copy', existing: true, state: 'succeeded' });
 
@@ -175,11 +188,11 @@ t.test('only a finished job that stands alone can be rerun', async (t) => {
 });
 
 t.test('the run of a schedule is copied, unless it needs its schedule', async (t) => {
-  const { cluster, cancel, rerun, get } = await open();
+  const { cluster, cancel, succeed, rerun, get } = await open();
   const daily = (task: object) => ({ every: '1d', task });
   const finishRun = async (scheduleId: string) => {
     const { id } = await cluster.call('triggerSchedule', { ...named(scheduleId), body: {} });
-    await cancel(id);
+    await (scheduleId === 'shop.plain' ? succeed(id) : cancel(id));
     return id;
   };
 
@@ -201,12 +214,12 @@ t.test('the run of a schedule is copied, unless it needs its schedule', async (t
 });
 
 t.test("the copy is submitted with the caller's rights", async (t) => {
-  const { cluster, submitAndCancel, rerun, get } = await open();
+  const { cluster, submitOutdated, rerun, get } = await open();
   const team = callerOf('submit', ['a-*']);
-  await submitAndCancel('own', { run: handler('a-work') }, callerOf('admin'));
-  await submitAndCancel('foreign', { run: handler('b-work') });
-  await submitAndCancel('handler', { run: handler('b-work'), queue: 'a-work' });
-  await submitAndCancel('program', { run: program('true'), queue: 'a-work' });
+  await submitOutdated('own', { run: handler('a-work') }, callerOf('admin'));
+  await submitOutdated('foreign', { run: handler('b-work') });
+  await submitOutdated('handler', { run: handler('b-work'), queue: 'a-work' });
+  await submitOutdated('program', { run: program('true'), queue: 'a-work' });
 
   await rerun('own', 'copy', team);
   t.equal((await get('copy')).submittedBy, 'submit');
@@ -218,19 +231,76 @@ t.test("the copy is submitted with the caller's rights", async (t) => {
 });
 
 t.test('a copy does not reveal the env of another token', async (t) => {
-  const { submitAndCancel, rerun } = await open();
-  await submitAndCancel(
+  const { submitOutdated, cancel, rerun } = await open();
+  await submitOutdated(
     'a',
     { run: { ...program('true'), env: { KEY: 'hush' } } },
     callerOf('execute'),
   );
-  await submitAndCancel('plain', { run: program('true') }, callerOf('execute'));
+  await submitOutdated('plain', { run: program('true') }, callerOf('execute'));
 
   await t.rejects(rerun('a', undefined, callerOf('operate')), {
     code: 'permissionDenied',
     message: /env/,
   });
   t.match(await rerun('plain', undefined, callerOf('operate')), { existing: false });
-  for (const role of ['execute', 'admin'] as const)
-    t.match(await rerun('a', undefined, callerOf(role)), { existing: false });
+  for (const role of ['execute', 'admin'] as const) {
+    t.match(await rerun('a', role, callerOf(role)), { existing: false });
+    await cancel(role);
+  }
+});
+
+t.test('the rerun of an element names the command that submits it again', async (t) => {
+  const { submit, succeed, rerun } = await open();
+  const run = { ...program('simulate', '--fast'), env: { MODE: 'a b' } };
+  await submit('sweep', { run, array: { inputs: ['x=1', "it's"] }, priority: 5 });
+  await submit('sizes', { array: { inputs: [{ px: 64 }] }, queue: 'photos' });
+  for (const id of ['sweep:0', 'sweep:1', 'sizes:0']) await succeed(id);
+
+  const commands = {
+    'sweep:1': `priority: quorate submit --array 1-1 --env 'MODE=a b' --env 'QUORATE_ARRAY_INPUT=it'\\''s' -- simulate --fast`,
+    'sizes:0': `element: quorate submit --queue photos --array 0-0 --handler work --input '{"px":64}'`,
+  };
+  for (const [id, command] of Object.entries(commands))
+    await t.rejects(rerun(id), { code: 'invalidRequest', message: containing(command) });
+});
+
+t.test(
+  "a run that is started by hand shows its caller, and keeps the schedule's token",
+  async (t) => {
+    const { cluster, get } = await open();
+    const body = { id: 'nightly', every: '1d', task: { run: WORK } };
+    await cluster.call('upsertSchedule', { body }, callerOf('admin'));
+    const input = { ...named('nightly'), body: {} };
+    const { id } = await cluster.call('triggerSchedule', input, callerOf('operate'));
+
+    await cluster.restartManager();
+    t.match(await get(id), { submittedBy: 'admin', startedBy: 'operate' });
+    const { events } = await cluster.call('listAuditEvents', { query: {} });
+    t.match(
+      events.filter(({ actor }) => actor === 'operate'),
+      [{ id, action: 'triggerSchedule' }],
+    );
+  },
+);
+
+/** The variables that the worker has been given for an unfinished program. */
+function getVariables({ state, sim: { leader } }: ServiceCluster, id: string) {
+  const task = leader.replica.readTexts(must(state.tasks.get(taskId(id)), `${id} is unfinished`));
+  const given = { taskId: id, run: task.run } as Assignment;
+  const { run, hasResults } = withContext(given, task, { state, lookup: leader.replica.finished });
+  return { ...(run.type === 'exec' && run.env), ...(hasResults && { hasResults }) };
+}
+
+t.test('a scheduled program and its copy get the due time', async (t) => {
+  const { cluster, succeed, rerun } = await open();
+  const at = Math.ceil(cluster.state.nowMs / 1000) * 1000 + 2000;
+  await cluster.call('upsertSchedule', { body: { id: 's', at, task: { run: program('report') } } });
+  await cluster.elapse(4000);
+
+  const due = new Date(at).toISOString().replace('.000', '');
+  t.same(getVariables(cluster, `s:${due}`), { QUORATE_SCHEDULED_AT: due });
+  await succeed(`s:${due}`);
+  await rerun(`s:${due}`, 'copy');
+  t.same(getVariables(cluster, 'copy'), { QUORATE_SCHEDULED_AT: due });
 });

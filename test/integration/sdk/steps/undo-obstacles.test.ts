@@ -408,7 +408,7 @@ for (const dependent of ['task', 'workflow', 'ordered task'] as const)
 
     // The dependency's result has been kept for as long as the undoing was outstanding.
     await cluster.advance('1d');
-    await t.rejects(client.retry(id, { fresh: true }), { code: 'dependencyNotFound' });
+    await t.rejects(client.rerun(id), { code: /dependencyNotFound|invalidRequest/ });
 
     await client.submit('main', null, { id: 'report', dependsOn: [{ id, on: 'finished' }] });
     await cluster.advance('1m');

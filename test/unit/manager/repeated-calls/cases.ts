@@ -199,7 +199,7 @@ const TASK_CASES: Record<string, Case> = {
     meanwhile: cancel,
   },
   rerunTask: {
-    prepare: [task, cancel],
+    prepare: [task, runTasks],
     send: ({ client }) => client.rerun('a'),
     meanwhile: runTasks,
     result: { existing: true, state: 'succeeded' },

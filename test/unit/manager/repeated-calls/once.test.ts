@@ -23,6 +23,15 @@ async function open(failedIds: readonly string[] = []): Promise<LossyCluster> {
   return cluster;
 }
 
+/** The task `a` has failed, and only a rerun can run it again. */
+async function openWithOverdueTask(): Promise<LossyCluster> {
+  const cluster = await open();
+  const deadline = Math.ceil(cluster.sim.leader.replica.clusterMs()) + 2000;
+  await cluster.call('submitTask', { body: { id: 'a', run: CRASH, maxAttempts: 1, deadline } });
+  await cluster.elapse(3000);
+  return cluster;
+}
+
 async function countRuns(cluster: LossyCluster, id: string): Promise<number> {
   await cluster.elapse(1000);
   return (await cluster.call('getTask', { params: { id } })).attempts.length;
@@ -47,7 +56,7 @@ for (const [leader, failsOver] of Object.entries(LEADERS)) {
   });
 
   t.test(`a rerun makes one copy, even if the copy fails at once, with ${leader}`, async (t) => {
-    const cluster = await open(['a']);
+    const cluster = await openWithOverdueTask();
     const repeat = await cluster.loseResponse('rerunTask', () => cluster.client.rerun('a'));
     await cluster.elapse(1000);
     if (failsOver) await cluster.failOver();
@@ -246,7 +255,7 @@ t.test('the oldest calls are forgotten by their age and by their number', async 
 t.test(
   'a rerun whose task is deleted before the repeat does not claim that nothing has run',
   async (t) => {
-    const cluster = await open(['a']);
+    const cluster = await openWithOverdueTask();
     const repeat = await cluster.loseResponse('rerunTask', () =>
       cluster.client.rerun('a', { id: 'copy' }),
     );

@@ -1,19 +1,29 @@
 /**
  * Plans a retry by filter, which change.ts then carries out. If task B has ended because task A
- * failed, then A is the cause, and B is a dependent. With `dependents`, B is retried along with A.
+ * failed, then A is the cause, and B is a dependent. With `dependents`, B is retried along with A,
+ * and so is a parent that has failed because of A.
  *
  * The search leaves out the tasks whose refusal it can foresee (tasks/retry-check.ts), so that a dry
  * run shows them.
  */
 
+import { onlyUndoes } from '../../../../cluster/commands/tasks/retry-checks.ts';
 import { ANY_TASK, matches } from '../../../../cluster/queries/tasks/list.ts';
 import { isInOrderedGroup } from '../../../../cluster/state/queues/table.ts';
 import { taskBytes } from '../../../../cluster/state/sizes.ts';
+import { countRows } from '../../../../cluster/state/steps/records.ts';
+import { canSee } from '../../../../model/access/scope.ts';
 import type { TaskId } from '../../../../model/ids.ts';
 import { queueOf } from '../../../../model/queue.ts';
 import type { Task } from '../../../../model/task.ts';
 import { getCause } from '../../../../model/workflow.ts';
 import { QuorateError } from '../../../../protocol/errors.ts';
+import {
+  findAwaitingParent,
+  hasFailedBecauseOf,
+  listEnclosingIds,
+  mayFollowEnclosing,
+} from '../tasks/dependents.ts';
 import { type Candidate, RetryCheck, type RetryOptions } from '../tasks/retry-check.ts';
 import type { Planner, Refusal, Target } from './change.ts';
 import { requireRoom, type Search, type Selection } from './selection.ts';
@@ -21,6 +31,7 @@ import { requireRoom, type Search, type Selection } from './selection.ts';
 const STATES = ['failed', 'cancelled'] as const;
 /** Checking the ancestors of a workflow reads several records. */
 const WORKFLOWS_PER_PAGE = 20;
+const TASKS_PER_PAGE = 100;
 
 /** What is kept of a selected task. */
 interface Found {
@@ -34,6 +45,16 @@ interface Found {
   /** The task's queue and group, or null unless that group runs its tasks in order. */
   readonly orderedGroup: string | null;
   readonly candidate: Candidate;
+  /** Null unless the task's dependents are wanted. */
+  readonly followed: Followed | null;
+}
+
+/** What leads to the dependents of a task (tasks/dependents.ts). */
+interface Followed {
+  readonly cause: TaskId;
+  readonly enclosingIds: readonly TaskId[];
+  /** The parent that has failed because of the task, or null. */
+  readonly parentId: TaskId | null;
 }
 
 /** Retries tasks in submission order, which preserves the order of groups and of dependencies. */
@@ -41,7 +62,7 @@ export const planRetry = (requested: RetryOptions): Planner =>
   async function* (selection, onFound, isResumed) {
     const { replica, start } = selection;
     const found = new Map<TaskId, Found>();
-    const causes = new Set<TaskId>();
+    const follow = createFollower(selection);
     const check = new RetryCheck(replica, selection.caller, { areNamed: false });
 
     const add = (task: Task, options: RetryOptions): void => {
@@ -61,17 +82,20 @@ export const planRetry = (requested: RetryOptions): Planner =>
         bytes: taskBytes(task),
         orderedGroup,
         candidate: check.add(task, options),
+        followed: options.dependents ? follow(task, options) : null,
       });
-      if (options.dependents) causes.add(getCause(task) ?? id);
       onFound(task);
     };
 
     yield* selection.visitMatches(STATES, (task) => add(task, requested));
+    yield* check.search();
     if (requested.dependents) {
       const options = requested.afterRollback ? { afterRollback: requested.afterRollback } : {};
+      const addParent = (task: Task) => add(task, { ...options, dependents: true });
+      const causes = yield* findCauses(selection, found, check, addParent);
       yield* visitDependents(selection, causes, isResumed, (task) => add(task, options));
+      yield* check.search();
     }
-    yield* check.search();
 
     const sorted = [...found.values()].sort(
       (a, b) => a.revision - b.revision || a.queuedSeq - b.queuedSeq,
@@ -83,6 +107,54 @@ export const planRetry = (requested: RetryOptions): Planner =>
     // After a repeated search, every task that is no longer found counts as retried.
     return { targets, leftOut, maxChangedBefore: Number.POSITIVE_INFINITY };
   };
+
+/** PERF: siblings come one after another, and have the same workflows and parent. */
+function createFollower({ replica, query }: Selection) {
+  let last: { key: string; above: Omit<Followed, 'cause'> } | null = null;
+
+  return (task: Task, options: RetryOptions): Followed => {
+    const key = `${task.own.links?.parent ?? task.id} ${task.options.allowFailure}`;
+    if (last?.key !== key) {
+      const reader = { state: replica.state, lookup: replica.finished };
+      const above = findAwaitingParent(reader, task);
+      const isFollowed =
+        above !== null &&
+        canSee(query.scope, above.parent) &&
+        hasFailedBecauseOf(reader, above.parent, above.workflowId);
+      const parentId = isFollowed ? above.parent.id : null;
+      last = { key, above: { enclosingIds: listEnclosingIds(reader, task), parentId } };
+    }
+    // An undoing cannot make the child succeed.
+    const parentId = onlyUndoes(task, options) ? null : last.above.parentId;
+    return { ...last.above, parentId, cause: getCause(task) ?? task.id };
+  };
+}
+
+/** For each cause, whether it is only a workflow around a retried task. */
+type Causes = Map<TaskId, 'own' | 'enclosing'>;
+
+/** Adds the failed parents of the tasks that will be retried, and returns the causes of them all. */
+async function* findCauses(
+  selection: Selection,
+  found: ReadonlyMap<TaskId, Found>,
+  check: RetryCheck,
+  addParent: (task: Task) => void,
+): Search<Causes> {
+  const causes: Causes = new Map();
+  let visits = 0;
+  // The loop also visits the parents that it adds.
+  for (const { candidate, followed } of found.values()) {
+    if (++visits % TASKS_PER_PAGE === 0) yield;
+    if (followed === null || check.findRefusal(candidate) !== null) continue;
+
+    causes.set(followed.cause, 'own');
+    for (const id of followed.enclosingIds) causes.getOrInsert(id, 'enclosing');
+    const { parentId } = followed;
+    const parent = parentId && !found.has(parentId) ? selection.find(parentId) : null;
+    if (parent?.status.state === 'failed') addParent(parent);
+  }
+  return causes;
+}
 
 async function* findLeftOut(
   sorted: readonly Found[],
@@ -153,7 +225,7 @@ function findOutermostWorkflow(selection: Selection, task: Task): TaskId | null 
 /** Visits the jobs that ended because of `causes`, except those that their workflow will reopen. */
 async function* visitDependents(
   selection: Selection,
-  causes: ReadonlySet<TaskId>,
+  causes: Causes,
   isResumed: boolean,
   visit: (task: Task) => void,
 ): Search {
@@ -162,11 +234,14 @@ async function* visitDependents(
   // A retry changes a task's state, node and time, so this query accepts any of those.
   const queryAfterRetry = { ...query, state, nodeId, sinceMs, untilMs };
 
-  // A repeated search no longer finds the causes that have been retried already.
+  // A repeated search no longer finds the causes that have been retried already. A workflow
+  // or a parent need not match the filter to be among them.
+  const isAbove = ({ options, status: { history } }: Task): boolean =>
+    options.kind === 'workflow' || (history !== null && countRows(history, 'children') > 0);
   const wasRetried = (cause: Task): boolean =>
     cause.queuedSeq > start.queuedSeq &&
     cause.submitted.revision <= start.revision &&
-    matches(queryAfterRetry, cause, selection.replica.readTexts);
+    (isAbove(cause) || matches(queryAfterRetry, cause, selection.replica.readTexts));
 
   const readCause = (id: TaskId): Cause => {
     const isFound = causes.has(id);
@@ -187,7 +262,8 @@ async function* visitDependents(
       if (cause?.id !== id) cause = readCause(id);
       // The id of a workflow's member has the form `WORKFLOW:MEMBER`.
       const isReopened = cause.workflowId && task.id.startsWith(`${cause.workflowId}:`);
-      if (cause.isSelected && !isReopened) visit(task);
+      const isHeldBack = causes.get(id) === 'enclosing' && !mayFollowEnclosing(task);
+      if (cause.isSelected && !isReopened && !isHeldBack) visit(task);
     });
   }
 }

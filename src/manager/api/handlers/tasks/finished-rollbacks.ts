@@ -1,7 +1,8 @@
 /*
- * Searches the finished tasks for separate rollbacks (cluster/commands/workflows/separate-rollbacks.ts).
- * A failed task does not know its dependents, so the search visits the packs that came after the
- * failure. It reads a pack only once for as long as that pack stays unchanged.
+ * Searches for the separate rollbacks that finished before cluster version 12, and so have left no mark
+ * (cluster/commands/workflows/separate-rollbacks.ts). A failed task does not know its dependents, so
+ * the search visits the packs of that time which came after the failure. It reads a pack only once
+ * for as long as that pack stays unchanged.
  */
 
 import { listRolledBack } from '../../../../cluster/commands/workflows/separate-rollbacks.ts';
@@ -11,7 +12,11 @@ import {
   OR_NEWER,
   readPackIf,
 } from '../../../../cluster/state/tasks/finished.ts';
-import type { PackSummary } from '../../../../cluster/state/tasks/pack-header.ts';
+import {
+  hasHash,
+  MARKS_ROLLBACKS,
+  type PackSummary,
+} from '../../../../cluster/state/tasks/pack-header.ts';
 import type { TaskId } from '../../../../model/ids.ts';
 import type { ClusterTime } from '../../../../model/time.ts';
 import { addTo } from '../../../../model/util/multimap.ts';
@@ -61,6 +66,7 @@ export class FinishedRollbacks {
       const head = findHead(this.#replica.state.finished, this.#nextSeq, OR_NEWER);
       if (head === null) return false;
       this.#nextSeq = head.last + 1;
+      if (hasHash(head, MARKS_ROLLBACKS)) continue;
 
       let known = foundByHead.get(head);
       if (known?.last !== head.last) {

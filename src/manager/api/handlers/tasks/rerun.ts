@@ -3,13 +3,18 @@
  * the caller, so it needs the caller's rights, and its id makes the call safe to repeat.
  */
 
-import { findMissingDependency } from '../../../../cluster/commands/tasks/retry-checks.ts';
+import {
+  findMissedDeadline,
+  findMissingDependency,
+} from '../../../../cluster/commands/tasks/retry-checks.ts';
 import { isSame } from '../../../../cluster/queries/services/services.ts';
+import { findParent } from '../../../../cluster/queries/steps/parents.ts';
 import { findTask, type TaskSnapshot, taskView } from '../../../../cluster/queries/views.ts';
 import { scopedKey } from '../../../../cluster/state/tasks/unique-keys.ts';
 import { type TaskId, taskId } from '../../../../model/ids.ts';
 import { listSecretIds } from '../../../../model/secret.ts';
 import { MANAGERS_VARIABLE } from '../../../../model/services/managers-variable.ts';
+import { getUndoState, hasUndoBegun } from '../../../../model/steps/undo.ts';
 import { FINISHED, type Run, type Task } from '../../../../model/task.ts';
 import { EXPLICIT_LOST_ATTEMPTS } from '../../../../model/tasks/attempts.ts';
 import { copyOptions, copyRunOptions } from '../../../../model/tasks/copy.ts';
@@ -20,6 +25,8 @@ import type { Replica } from '../../../replica/replica.ts';
 import { type Caller, redactFor } from '../../../shared/roles.ts';
 import type { SubmitDeps } from '../../../tasks/spec.ts';
 import { requireTask } from '../read-consistency.ts';
+import { OutdatedTasks } from './outdated.ts';
+import { adviseResubmit } from './resubmit-element.ts';
 import { submitOne } from './submit.ts';
 
 export async function rerunTask(
@@ -34,8 +41,9 @@ export async function rerunTask(
     throw fieldError(['id'], 'it is the id of the task itself: give the copy a new id');
 
   await replica.read();
+  const outdated = await searchNewerTasks(replica, requireTask(replica, id, caller));
   const task = requireTask(replica, id, caller);
-  const obstacle = findObstacle(task);
+  const obstacle = findObstacle(replica, task, caller);
   if (obstacle !== null)
     throw new QuorateError('invalidRequest', `task ${id} cannot be rerun, because ${obstacle}`);
 
@@ -44,23 +52,88 @@ export async function rerunTask(
 
   // A repeated call must find its copy, even if the task has been retried or its key taken since.
   const isRepeat = findTask(replica.state, copyId, replica.finished) !== null;
-  if (!isRepeat) requireReady(replica, task);
+  if (!isRepeat) {
+    requireReady(replica, task);
+    requireNoRetry(replica, task, outdated);
+  }
 
   return submitOne(deps, toRequest(task, view, copyId), caller);
 }
 
+async function searchNewerTasks(replica: Replica, task: Task): Promise<OutdatedTasks> {
+  const outdated = new OutdatedTasks(replica);
+  if (task.status.state === 'failed' || task.status.state === 'cancelled') outdated.add(task);
+  while (outdated.searchPage()) {
+    await replica.work.resume('request');
+    if (replica.isReplacing) await replica.read();
+  }
+  return outdated;
+}
+
+/** The copy of a failed task would charge again, and the next bulk retry would run the original too. */
+function requireNoRetry(replica: Replica, task: Task, outdated: OutdatedTasks): void {
+  const { id, status } = task;
+  if (status.state === 'succeeded') return;
+
+  const undo = getUndoState(task);
+  // The time in the state of an idle cluster stands still, and would hide a missed deadline.
+  const state = { ...replica.state, nowMs: replica.clusterMs() };
+  const cannotBeRetried =
+    undo === 'done' || outdated.findNewer(id) !== null || findMissedDeadline(state, task) !== null;
+  if (cannotBeRetried && undo !== 'outstanding') return;
+
+  const advice = cannotBeRetried
+    ? shell`Its undoing is outstanding, so first run: quorate ${hasUndoBegun(task) ? 'retry' : 'cancel'} ${id}`
+    : shell`To continue it: quorate retry ${id}`;
+  const ending = status.state === 'failed' ? 'has failed' : 'was cancelled';
+  throw new QuorateError(
+    'invalidRequest',
+    `task ${id} cannot be rerun, because it ${ending}, and a copy could do its work twice. ${advice}`,
+  );
+}
+
 /** Says why a copy of this task could not do what the task did, or returns null. */
-function findObstacle(task: Task): string | null {
+function findObstacle(replica: Replica, task: Task, caller: Caller | null): string | null {
   const { kind, serviceId, scheduleId } = task.options;
-  const workflowId = task.own.links?.parent;
 
   if (kind === 'workflow') return 'it is a workflow or array: retry it, or submit it again';
-  if (workflowId !== undefined)
-    return `it is a member of the workflow ${workflowId}: retry it, or submit a new task`;
+  const asMember = findMemberObstacle(replica, task, caller);
+  if (asMember !== null) return asMember;
   if (kind !== 'job' || serviceId !== null) return 'it belongs to a service or a volume';
   if (needsSchedule(task))
     return `it needs what only the runs of its schedule get, such as secrets: use ${shell`quorate schedules run ${scheduleId}`}`;
   return null;
+}
+
+/** A child gets nothing from its workflow, so it can run as a task of its own. Other members cannot. */
+function findMemberObstacle(replica: Replica, task: Task, caller: Caller | null): string | null {
+  const { parent: workflowId, isElement, ancestors } = task.own.links ?? {};
+  if (workflowId === undefined) return null;
+
+  const reader = { state: replica.state, lookup: replica.finished };
+  const workflow = findParent(reader, task);
+  const isChild = ancestors !== undefined || workflow?.own.links?.owner !== undefined;
+  const reason = isElement
+    ? `it is an element of the array ${workflowId}`
+    : `it is a member of the workflow ${workflowId}`;
+  if (task.status.state === 'failed' || task.status.state === 'cancelled')
+    return `${reason}. ${shell`To continue it: quorate retry ${task.id}`}`;
+  if (isChild) return null;
+  if (!isElement || workflow === null || workflow.own.links?.isDigest)
+    return `${reason}: submit a new task`;
+
+  const full = replica.readTexts(task);
+  const view = taskView(full, replica.readPayload);
+  requireReadableEnv(view, caller);
+  const inputText = typeof full.input === 'string' ? full.input : null;
+  const element = {
+    task,
+    view,
+    array: workflow,
+    workflow: findParent(reader, workflow),
+    inputText,
+  };
+  return `${reason}. Instead, ${adviseResubmit(element)}`;
 }
 
 /** No submit gets an application's secrets, network and registry logins, or the managers' addresses. */

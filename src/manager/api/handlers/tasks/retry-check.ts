@@ -27,7 +27,6 @@ import {
   rejected,
 } from '../../../../cluster/commands/tasks/retry-checks.ts';
 import {
-  findParent,
   findRollbackId,
   rejectAfterRollback,
   runsWorkAgain,
@@ -37,7 +36,7 @@ import {
   type Root,
   toRoot,
 } from '../../../../cluster/commands/workflows/separate-rollbacks.ts';
-import { findOwner } from '../../../../cluster/queries/steps/parents.ts';
+import { findOwner, findParent } from '../../../../cluster/queries/steps/parents.ts';
 import { findTaskOrRemains, type Reader } from '../../../../cluster/queries/workflows/workflows.ts';
 import { canSee, scopeOf } from '../../../../model/access/scope.ts';
 import type { CommandOf, Rejection } from '../../../../model/command.ts';

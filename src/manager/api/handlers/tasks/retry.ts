@@ -60,6 +60,7 @@ export function retryHandlers({ replica }: HandlersOptions) {
       taskId: command.taskId,
       cause: recorded?.cause ?? cause,
       lastFinishedSeq: recorded?.finishedSeq ?? replica.state.finishedSeq,
+      firstTriedAt: recorded?.at ?? null,
       ...(afterRollback && { afterRollback }),
     };
     const dependents = await joinOrBegin(call, () =>

@@ -29,7 +29,7 @@ export type ProcessContext = BatchContext['items'][number];
 /** The fields of a handler's context that are sent to the process. */
 const CONTEXT_FIELDS = [
   ...['taskId', 'attempt', 'maxAttempts', 'queue', 'group', 'labels', 'headers', 'submittedAt'],
-  ...['priority', 'devices', 'secrets', 'volumes', 'parameters'],
+  ...['priority', 'devices', 'secrets', 'volumes', 'parameters', 'scheduledAt'],
   ...['arrayIndex', 'arraySize', 'workflowId', 'workflowMember'],
 ] as (keyof ProcessContext)[];
 

@@ -246,11 +246,13 @@ t.test('each route that changes something is recorded with its caller', async (t
   const item = { taskId: 'z', epoch: 1, state: 'running', progress: null, write };
   await sim.wait(sim.report(leader, 'n3', session, [item]));
 
-  // A finished task for the rerun. No node matches it, so its copy stays pending.
-  await sim.wait(
-    sim.submit(leader, { id: 'done', constraints: [{ label: 'absent', operator: 'exists' }] }),
-  );
-  await sim.wait(sim.call(leader, 'cancelTask', { ...named('done'), body: {} }));
+  // An outdated task for the rerun. No node matches it, so its copy stays pending.
+  for (const id of ['done', 'newer']) {
+    const constraints = [{ label: 'absent', operator: 'exists' } as const];
+    const unique = { key: 'done', onConflict: 'replace' } as const;
+    await sim.wait(sim.submit(leader, { id, constraints, unique }));
+  }
+  await sim.wait(sim.call(leader, 'cancelTask', { ...named('newer'), body: {} }));
 
   // The nodes, volumes, CA and backup that the operations need.
   await sim.wait(sim.register(leader, 'n1'));

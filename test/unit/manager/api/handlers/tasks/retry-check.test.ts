@@ -81,6 +81,24 @@ t.test('apply refuses a retry if the refund has begun since the leader checked',
   t.match(await sim.wait(outcomes), [{ code: 'retryRejected' }]);
 });
 
+for (const isAlone of [true, false])
+  t.test(`a refund still counts after it has gone, in a workflow: ${!isAlone}`, async (t) => {
+    const { call, submit, submitRefund, report, expectRefusal, retry } = await open();
+    const id = isAlone ? 'ship' : 'order:ship';
+    const tasks = ['ship', 'mail'].map((id) => ({ id, run }));
+    await (isAlone ? submit(id) : call('submitWorkflow', { body: { id: 'order', tasks } }));
+    await report(id, 'failed');
+    await submitRefund(id);
+    await report('refund', 'succeeded');
+    if (!isAlone) await report('order:mail', 'succeeded');
+    await call('deleteTask', { params: { id: 'refund' } });
+    await expectRefusal(t, id, REFUNDED);
+
+    await retry(id, { afterRollback: true });
+    await report(id, 'failed');
+    await t.resolves(retry(id), 'the refund does not count for the next failure');
+  });
+
 t.test('an alarm, a waiting refund and a cleanup of nothing else do not count', async (t) => {
   for (const [on, fields] of [['failed'], ['always'], ['ranAndFailed', { delay: '1h' }]] as const) {
     const { submit, submitRefund, report, retry } = await open();
@@ -184,3 +202,30 @@ t.test('an earlier run of a schedule can be retried by its id only', async (t) =
   t.match(rejected, [{ detail: /leaves it out. To run it anyway: quorate retry / }]);
   await t.resolves(retry(first.id));
 });
+
+for (const way of ['id', 'filter'])
+  t.test(`a new leader continues a retry by ${way} with the parent's dependents`, async (t) => {
+    const { sim, call, submit, failChild, report, failOver, getStatus } = await open();
+    await submit('photo');
+    await submit('index', { dependsOn: ['photo'] });
+    await failChild('photo');
+    await report('photo', 'failed');
+    await call('pause', { body: {} });
+
+    // These calls stand for what the old leader has done before it died.
+    const stamp = { term: null, call: { id: 'x', tryNumber: 1 } };
+    const params = { id: 'kids:0' };
+    const body = { filter: { ids: ['kids:0'] }, dependents: true };
+    const { cursor } = await call('retryTasks', { body: { ...body, dryRun: true } });
+    await call('retryTask', { params, query: {} }, { stamp });
+    await call('retryTask', { params: { id: 'photo' }, query: {} });
+    await failOver();
+
+    if (way === 'filter') await call('retryTasks', { body: { ...body, cursor } });
+    else {
+      const repeat = { stamp: { ...stamp, call: { id: 'x', tryNumber: 2 } } };
+      await call('retryTask', { params, query: { dependents: 'retry' } }, repeat);
+    }
+    await sim.until(() => getStatus('index').state === 'pending', 'the retry of the index');
+    t.pass();
+  });

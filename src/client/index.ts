@@ -64,6 +64,7 @@ export type { Transport } from '../protocol/transport.ts';
 export { InvalidPayloadError } from '../shared/payload.ts';
 export { TaskFailedError, TasksRejectedError } from './errors.ts';
 export type { EventOptions } from './events.ts';
+export { type PackOptions, packFiles } from './files/pack-files.ts';
 export type { TaskOptions, TypedTaskRequest } from './handler-types.ts';
 export type { List } from './list.ts';
 export { AddressError } from './managers/check-addresses.ts';

@@ -330,6 +330,7 @@ export class QuorateClient<
       parameters: true,
       unique: true,
       failFast: true,
+      archive: true,
     });
     return new Workflow(this, id, options);
   }

@@ -31,6 +31,8 @@ export type WorkflowTaskOptions = Omit<TaskOptions, 'dependsOn'> & {
 export interface WorkflowOptions {
   /** No task of the workflow starts before these have ended. */
   readonly dependsOn?: readonly WorkflowDependency[];
+  /** @beta The files that all its programs and containers get, from `packFiles`. */
+  readonly archive?: string;
   /** The labels of the workflow itself, by which lists can find it. */
   readonly labels?: { readonly [name: string]: string };
   /** Values that all its tasks get: programs as variables, and handlers in `context.parameters`. */

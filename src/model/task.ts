@@ -181,6 +181,8 @@ export interface WorkflowSpec {
   /** The members in topological order. The submit turns them into tasks, and keeps only `names`. */
   readonly members?: readonly TaskTemplate[];
   readonly names?: readonly string[];
+  /** Set if a member needs an archive (tasks/archive.ts). */
+  readonly archiveSha256?: string;
   /** The first failure of a member cancels the others. */
   readonly failFast?: true;
   /**

@@ -180,6 +180,8 @@ export const RULES = {
   retriesWithoutDependencies: 12,
   /** A schedule's run that somebody has started by hand has `startedBy`. */
   manualRunCallers: 12,
+  /** A submit can bring an archive, which gets a record of its own (tasks/archive.ts). */
+  sentArchives: 12,
 } as const satisfies Record<string, number>;
 
 export type Rule = keyof typeof RULES;

@@ -9,8 +9,9 @@ import type { NodeSpec } from './node.ts';
 import { ENGINE_OPTION_NAMES, type EngineOptions, listGrants } from './options/engine.ts';
 import { isSecretId } from './secret.ts';
 import type { ProgramOptions, SharedOptions, WorkflowRun } from './task.ts';
+import type { ArchiveFields } from './tasks/archive.ts';
 import { isOlderRelease } from './util/compare-releases.ts';
-import { OLDEST_PEER_VERSION, VERSIONS } from './versions.ts';
+import { findRelease, OLDEST_PEER_VERSION, RULES, VERSIONS } from './versions.ts';
 
 const MARK_PREFIX = 'release-';
 const isReleaseMark = (feature: string): boolean => feature.startsWith(MARK_PREFIX);
@@ -35,6 +36,18 @@ export function isOlderWorker({ capabilities }: NodeSpec, needed: string | undef
   if (needed === undefined) return false;
   const release = findWorkerRelease(capabilities?.features);
   return release !== undefined && isOlderRelease(release, needed);
+}
+
+/** An older worker would ignore a task's files, and run whatever lies in its own directory. */
+export const FILES_RELEASE = findRelease(RULES.sentArchives, VERSIONS) as string;
+
+/** Whether the worker has to move files for this run. */
+export const movesFiles = (run: RunKind): boolean =>
+  'movesFiles' in run || (run as ArchiveFields).archiveSha256 != null;
+
+export function canMoveFiles({ capabilities }: NodeSpec): boolean {
+  const release = findWorkerRelease(capabilities?.features);
+  return release !== undefined && !isOlderRelease(release, FILES_RELEASE);
 }
 
 /** The part of a task's `run` that matters for placement. Every stored run fits this type. */
@@ -77,6 +90,11 @@ export function findOwnWorkerNeed({
 /** Copies a run, with only the fields that decide which workers can execute it. */
 export function toRunKind(run: RunKind): RunKind {
   if (run.type === 'handler') return { type: run.type, name: run.name };
+  const kind = toCommandKind(run);
+  return movesFiles(run) ? Object.assign(kind, { movesFiles: true }) : kind;
+}
+
+function toCommandKind(run: Exclude<RunKind, { type: 'handler' }>): RunKind {
   if (run.type === 'exec' && run.stopScope) return { type: run.type, stopScope: run.stopScope };
   const grants = findGrants(run);
   return grants === null ? { type: run.type } : { type: 'container', grants };

@@ -538,6 +538,10 @@ const ROWS = {
     }),
     response: workflows.ResultsResponseSchema,
   },
+  readArchive: {
+    query: Closed({ task: Id, epoch: PositiveInteger, page: Type.Integer({ minimum: 0 }) }),
+    response: Type.Object({ data: Type.String(), isLast: Type.Boolean() }),
+  },
   readHistory: {
     query: Closed({
       task: Id,

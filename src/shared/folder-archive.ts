@@ -73,23 +73,13 @@ function staysInside(target: string, parents: number): boolean {
   return upward <= parents && names.slice(0, upward).every((name) => name === '..');
 }
 
-/**
- * Yields an entry for each of these paths in `directory`. A folder's entry does not include its
- * content. A link is not followed, unless it is among the parents in a path.
- */
-export async function* readFromDisk(
-  directory: string,
-  paths: Iterable<string>,
-): AsyncGenerator<FolderEntry> {
-  for (const path of paths) {
-    const source = join(directory, path);
-    const stats = await lstat(source);
-    if (stats.isDirectory()) yield { path, type: 'directory' };
-    else if (stats.isSymbolicLink())
-      yield { path, type: 'symlink', target: await readlink(source) };
-    else if (stats.isFile()) yield* readFile(source, path);
-    else throw new InvalidEntryError(`${path} is neither a file, a folder nor a link`);
-  }
+/** Yields the one entry of what lies at `source`: a file, a link, or a folder without its content. */
+export async function* readEntry(source: string, path: string): AsyncGenerator<FolderEntry> {
+  const stats = await lstat(source);
+  if (stats.isDirectory()) yield { path, type: 'directory' };
+  else if (stats.isSymbolicLink()) yield { path, type: 'symlink', target: await readlink(source) };
+  else if (stats.isFile()) yield* readFile(source, path);
+  else throw new InvalidEntryError(`${path} is neither a file, a folder nor a link`);
 }
 
 /** Yields the one entry of a regular file, and closes the file afterwards. */

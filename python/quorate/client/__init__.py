@@ -8,6 +8,7 @@ from .._errors import QuorateError
 from ._async_client import AsyncQuorateClient
 from ._bulk import BulkResult
 from ._client import QuorateClient
+from ._files import pack_files
 from ._options import ScheduleOptions, TaskFilter, TaskOptions, TaskRequest, WorkflowOptions, WorkflowRequest
 from ._queues import QueueLimits
 from ._streams import ChunkEvent, EndEvent, ResetEvent, StreamEvent
@@ -42,4 +43,5 @@ __all__ = [
     "WaitTimeoutError",
     "WorkflowOptions",
     "WorkflowRequest",
+    "pack_files",
 ]

@@ -81,6 +81,8 @@ class _CommonOptions(TypedDict, total=False):
     labels: Mapping[str, str]
     unique: Union[str, Unique]
     fail_fast: bool
+    archive: str
+    """The files that programs and containers get, from `pack_files`."""
 
 
 class TaskOptions(_CommonOptions, total=False):

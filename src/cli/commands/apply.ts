@@ -13,6 +13,7 @@ import { type ClusterFlags, createClusterCommand, forEachId, withClient } from '
 import type { DefinitionFile } from '../lib/config/definition-file.ts';
 import { refuseRenamedIds } from '../lib/config/renamed-ids.ts';
 import { listOwnFlags, refuseFlags } from '../lib/flags/unused-flags.ts';
+import { withSendOfSchedules } from '../lib/tasks/send.ts';
 import { followDeployment, type Part, printSummary } from './deployment.ts';
 import {
   addRolloutOptions,
@@ -102,7 +103,7 @@ async function apply(path: string, flags: Flags): Promise<void> {
     await refuseRenamedIds(client, file);
 
     const { changes, deployment } = await client
-      .apply(file.content, options)
+      .apply(await withSendOfSchedules(file, path), options)
       .catch((error: unknown) => {
         throw file.locate(error);
       });

@@ -29,6 +29,12 @@ import { addTaskOptions, buildTaskRequest, type TaskFlags } from '../lib/tasks/f
 import { Interruption } from '../lib/tasks/interruption.ts';
 import { PrintedOutput } from '../lib/tasks/printed-output.ts';
 import { printStates } from '../lib/tasks/progress.ts';
+import {
+  explainUnreadableStdin,
+  submitWithStdinFallback,
+  withSentFiles,
+  withUnreadableStdin,
+} from '../lib/tasks/send.ts';
 import { isWorkflowFile, readWorkflowFile } from '../lib/workflows/file.ts';
 import { followWorkflow, formatCounts } from '../lib/workflows/progress.ts';
 import { printLog } from './logs.ts';
@@ -104,6 +110,7 @@ async function run(argv: string[], flags: Flags): Promise<void> {
   const [program = ''] = argv;
   if (CANNOT_START_CODES.includes(exitCode) && isWorkflowFile(program))
     printStderr(`if ${program} is a workflow, write: ${shell`quorate run --file ${program}`}`);
+  if ('run' in request) explainUnreadableStdin(request, exitCode);
   if (exitCode !== EXIT.ok) throw new ExitError(exitCode);
 }
 
@@ -114,7 +121,7 @@ async function readRequest(argv: string[], flags: Flags) {
   const taskFlags = { ...flags, maxAttempts: flags['maxAttempts'] ?? String(ATTEMPTS) };
   if (flags.file === undefined) {
     const request = buildTaskRequest(taskFlags, argv, uuidv7, 'run');
-    return { request, file: null };
+    return { request: withUnreadableStdin(await withSentFiles(request, flags)), file: null };
   }
 
   const { workflow, file } = await readWorkflowFile(flags.file, taskFlags, argv);
@@ -178,7 +185,10 @@ class ForegroundRun {
 
   async #submit(client: Client, interruption: Interruption): Promise<void> {
     const body = { ...this.#request, callerId: uuidv7() };
-    const response = 'tasks' in body ? client.workflows.submit(body) : client.submit(body);
+    const response =
+      'tasks' in body
+        ? client.workflows.submit(body)
+        : submitWithStdinFallback(body, (task) => client.submit(task));
     const submitted = await Promise.race([response, interruption.aborted]);
 
     this.isSubmitted = true;

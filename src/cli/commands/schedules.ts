@@ -26,6 +26,7 @@ import { addFlags, listFlags, parseFlags, rejectFlags } from '../lib/flags/from-
 import { parseId } from '../lib/flags/parse.ts';
 import { refuseFlags } from '../lib/flags/unused-flags.ts';
 import { addTaskOptions, buildTaskRequest, type TaskFlags } from '../lib/tasks/flags.ts';
+import { withSentFiles } from '../lib/tasks/send.ts';
 import { formatRun } from '../lib/text/describe.ts';
 import { column, formatFields, numberColumn } from '../lib/text/table.ts';
 import { readWorkflowFile } from '../lib/workflows/file.ts';
@@ -155,7 +156,12 @@ async function upsertSchedule(
   const fromFile =
     flags.file === undefined ? null : await readWorkflowFile(flags.file, flags, argv);
   // The id is dropped, because the schedule gives each run an id of its own.
-  const { id: _id, ...work } = fromFile?.workflow ?? buildTaskRequest(flags, argv, () => '');
+  const { id: _id, ...work } =
+    fromFile?.workflow ??
+    (await withSentFiles(
+      buildTaskRequest(flags, argv, () => ''),
+      flags,
+    ));
 
   await withClient(flags, async (client) => {
     const schedule = await client.schedules

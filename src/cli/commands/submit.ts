@@ -39,6 +39,7 @@ import {
   type TaskFlags,
   taskDefaults,
 } from '../lib/tasks/flags.ts';
+import { withSentFiles } from '../lib/tasks/send.ts';
 import { type IdentifiedRequest, parseTaskLine, readLines } from '../lib/tasks/submit-file.ts';
 import { ProgressBar } from '../lib/text/progress-bar.ts';
 import { isWorkflowFile, readWorkflowFile } from '../lib/workflows/file.ts';
@@ -81,7 +82,8 @@ export const command = (): Command =>
       '\nExamples:\n  quorate submit -- sha256sum /etc/hostname\n  quorate submit --handler sha256 --input \'{"path":"/etc/hostname"}\' --wait\n  quorate submit --file tasks.ndjson\n  quorate submit --id render --array 1-5000 --max-parallel 200 -- ./frame.sh',
     )
     .action(async (argv: string[], flags: Flags) => {
-      if (flags.file === undefined) return submitOne(buildTaskRequest(flags, argv, uuidv7), flags);
+      if (flags.file === undefined)
+        return submitOne(await withSentFiles(buildTaskRequest(flags, argv, uuidv7), flags), flags);
 
       if (argv.length > 0)
         throw new UsageError('--file and a command were given: name one of them');
@@ -95,6 +97,10 @@ export const command = (): Command =>
       }
 
       rejectSingleTaskFlags(flags, ['id'], 'each line');
+      if (flags.send !== undefined)
+        throw new UsageError(
+          '--send would store the files once for each line: submit an array or a workflow',
+        );
       continueOnOutputError('submitted tasks stay, and the rest continues');
       return new FileSubmission(flags).run(readLines(flags.file, opened.chunks));
     });

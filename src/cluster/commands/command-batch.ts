@@ -12,6 +12,7 @@ import type { Epoch, NodeId, TaskId } from '../../model/ids.ts';
 import type { InstanceStatus } from '../../model/service.ts';
 import type { HistoryWrite } from '../../model/steps/history.ts';
 import type { Progress, TaskTemplate } from '../../model/task.ts';
+import { findCarriedArchive } from '../../model/tasks/archive.ts';
 import { pickHints, type RetryHints } from '../../model/tasks/attempts.ts';
 import type { Payload } from '../../model/tasks/payload.ts';
 import { asBuffer, CodecError, encodeVersioned, parseVersioned } from '../codec/bytes.ts';
@@ -28,7 +29,7 @@ import {
   unpackResult,
   unpackSpec,
 } from '../codec/packing.ts';
-import { toBytes } from '../codec/payload.ts';
+import { formatValue, parseValue, toBytes } from '../codec/payload.ts';
 import { isCommandType } from './table.ts';
 
 /** Like RECORD_VERSION, for the log. An entry of another version is rejected. */
@@ -119,6 +120,8 @@ function packCommand(command: Command): unknown {
         packRun(command.task.run),
         packOptions(command.task),
       ];
+      const archive = findCarriedArchive(command.task);
+      if (archive !== null) return [...packed, command.callerId ?? null, formatValue(archive)];
       return command.callerId === undefined ? packed : [...packed, command.callerId];
     }
     case 'report': {
@@ -151,8 +154,10 @@ function unpackCommand(packed: unknown, readInput: () => string): Command {
   if (Array.isArray(packed)) {
     switch (packed[0]) {
       case PACKED_TAGS.submit: {
-        const command = { type: 'submit', task: unpackSpec(packed, 1, readInput) } as const;
-        return packed.length > 4 ? { ...command, callerId: packed[4] } : command;
+        const spec = unpackSpec(packed, 1, readInput);
+        const task = packed.length > 5 ? { ...spec, input: parseValue(packed[5]) } : spec;
+        const command = { type: 'submit', task } as const;
+        return packed[4] != null ? { ...command, callerId: packed[4] } : command;
       }
       case PACKED_TAGS.report:
         return {

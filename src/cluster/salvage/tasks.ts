@@ -20,11 +20,13 @@ import {
   RECORD_LOST,
   type Task,
 } from '../../model/task.ts';
+import { getArchiveSha256 } from '../../model/tasks/archive.ts';
 import { isJob } from '../../model/tasks/kind.ts';
 import { createSpec, createTask, withOptions, withStatus } from '../../model/tasks/spec.ts';
 import { NO_TALLY } from '../../model/workflow.ts';
 import * as codec from '../codec/records.ts';
 import { encodeTask } from '../codec/task-record.ts';
+import type { Archive } from '../state/archives.ts';
 import { createState } from '../state/state.ts';
 import { addFinished, createFinishedTasks, takeFinished } from '../state/tasks/finished.ts';
 import { FinishedPack } from '../state/tasks/finished-pack.ts';
@@ -202,7 +204,9 @@ export class SalvagedTasks {
     const counters = this.#counters;
     const { counts } = createState();
     const unused = new Set(records.keys(codec.PAYLOAD_RANGE));
+    const archiveOwners = new Set<TaskId>();
     const keep: KeepTask = (task, isDeleted = false) => {
+      if (!isDeleted && getArchiveSha256(task) !== null) archiveOwners.add(task.id);
       if (!isDeleted && isJob(task.options)) counts[task.status.state]++;
       for (const key of readHistory(records, task)?.keys ?? []) unused.delete(key);
       counters.payloadSeq = Math.max(counters.payloadSeq, task.status.history?.id ?? 0);
@@ -215,6 +219,14 @@ export class SalvagedTasks {
     this.#writeFinished(keep);
     this.#writeFailed(keep);
     this.#writeUnfinished(keep);
+
+    // An attempt or a retry that lacks its archive fails, and says so.
+    for (const [key, { id, payload }] of records.entities<Archive>('ta')) {
+      if (archiveOwners.has(id) && this.#isReadable(payload))
+        unused.delete(codec.payloadKey(payload.id));
+      else records.set(key, null);
+      counters.payloadSeq = Math.max(counters.payloadSeq, payload.id);
+    }
 
     // The `wd` records list histories that await deletion, which `unused` already covers.
     const droppedHistories = records.keys(codec.rangeOf('wd'));

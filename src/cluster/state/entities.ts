@@ -33,6 +33,7 @@ import { CodecError } from '../codec/bytes.ts';
 import { nonDefaultFields, pickFields } from '../codec/fields.ts';
 import type { KeyRange, RecordChange } from '../codec/records.ts';
 import * as codec from '../codec/records.ts';
+import type { Archive } from './archives.ts';
 import {
   omitDefaults,
   readFinishedSlots,
@@ -296,6 +297,11 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
     dirty: ({ schedules }) => schedules.dirty,
     load: (state, schedule) => state.schedules.put(completeSchedule(schedule)),
     logical: toLogicalSchedule,
+  }),
+  collection<Archive>({
+    prefix: 'ta',
+    dirty: ({ archives }) => archives.dirty,
+    load: ({ archives }, archive) => archives.put(archive),
   }),
   // The changing part of an unfinished workflow.
   collection<WorkflowRecord>({

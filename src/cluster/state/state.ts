@@ -31,6 +31,7 @@ import type { Preemptor } from '../../model/tasks/preemption.ts';
 import { NO_REMOVALS, type Removals } from '../../model/tasks/removals.ts';
 import type { ClusterTime, WallTime } from '../../model/time.ts';
 import { type ClusterVersion, UNSET_VERSION } from '../../model/versions.ts';
+import { Archives } from './archives.ts';
 import { Deployments } from './deployments.ts';
 import type { LabelIndex, NodeEntry, Queues, TaskEntry } from './entries.ts';
 import type { Retention } from './events/log.ts';
@@ -114,6 +115,7 @@ export interface ClusterState {
   readonly uniqueKeys: UniqueKeys;
   readonly graph: TaskGraph;
   readonly schedules: Schedules;
+  readonly archives: Archives;
   readonly services: Services;
   readonly deployments: Deployments;
   readonly calls: Calls;
@@ -334,6 +336,7 @@ export function createState(retention?: Retention, lookup?: RecordLookup): Clust
     uniqueKeys: new UniqueKeys(),
     graph: new TaskGraph(),
     schedules: new Schedules(),
+    archives: new Archives(),
     services: new Services(),
     deployments: new Deployments(),
     calls: new Calls(),

@@ -143,11 +143,11 @@ export const checkSpace = (state: ClusterState, bytes: number, planned = 0): Sta
   checkLimit('tasks', stateBytes(state) + planned, bytes, getStateLimit(state.settings));
 
 /**
- * The size of the payloads, texts and histories of unfinished tasks, with those of elements that
- * are not tasks yet.
+ * The size of the payloads, texts, histories and archives of unfinished tasks, with those of
+ * elements that are not tasks yet.
  */
-export const payloadStorageBytes = ({ usage, graph }: ClusterState): number =>
-  usage.payloadBytes + usage.textBytes + graph.reservedPayloadBytes;
+export const payloadStorageBytes = ({ usage, graph, archives }: ClusterState): number =>
+  usage.payloadBytes + usage.textBytes + graph.reservedPayloadBytes + archives.unfinishedBytes;
 
 /** Histories may exceed the limit of payloads by a tenth, so that a backlog cannot block them. */
 export const hasRoomForHistory = (state: ClusterState, bytes: number): boolean =>

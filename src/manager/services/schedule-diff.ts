@@ -15,11 +15,16 @@ import type { TaskRequest } from '../../protocol/schemas/tasks.ts';
 import { decodeToJson, findHolders, isBytes } from '../../shared/payload.ts';
 import type { Replica } from '../replica/replica.ts';
 import type { ExpansionBudget } from '../shared/page-size.ts';
+import { measureArchive } from '../tasks/archives.ts';
 import { type Change, diff, SCHEDULE_SHAPE } from './diff.ts';
 
 export function diffNewSchedule(body: ScheduleBody, budget: ExpansionBudget): Change['fields'] {
   const tasks = body.workflow?.tasks.map(({ id, ...task }) => [id, toRequestFields(task)] as const);
-  const workflow = tasks && { ...body.workflow, tasks: Object.fromEntries(tasks) };
+  const workflow = tasks && {
+    ...body.workflow,
+    archive: describeArchive(body.workflow),
+    tasks: Object.fromEntries(tasks),
+  };
   const fields = { ...body, id: null, task: body.task && toRequestFields(body.task), workflow };
 
   replacePayloads([fields], budget);
@@ -63,7 +68,11 @@ function getInputTexts({ task, workflow }: ScheduleFields): object {
 const getMemberName = ({ id }: { readonly id: string }): string => id.slice(1);
 
 /** Copies a new task for the diff. An array's `payloads` become `inputs`, as a file calls them. */
-function toRequestFields({ run, array, ...options }: Pick<TaskRequest, 'run' | 'array'>): object {
+function toRequestFields({
+  run,
+  array,
+  ...options
+}: Pick<TaskRequest, 'run' | 'array' | 'archive'>): object {
   const { payloads, ...range } = array ?? {};
   const inputs = payloads?.map((payload) => {
     if (typeof payload === 'object') return toHeader(payload);
@@ -71,8 +80,16 @@ function toRequestFields({ run, array, ...options }: Pick<TaskRequest, 'run' | '
     decodeToJson(holder);
     return holder.value;
   });
-  return { ...options, run: { ...run }, array: inputs ? { ...range, inputs } : array };
+  return {
+    ...options,
+    run: { ...run },
+    array: inputs ? { ...range, inputs } : array,
+    archive: describeArchive(options),
+  };
 }
+
+const describeArchive = ({ archive }: Pick<TaskRequest, 'archive'> = {}): string | undefined =>
+  archive && `(${measureArchive(archive)} bytes)`;
 
 /** Identifies an encoded input (a payload) without its data. */
 const toHeader = ({ type, length, sha256 }: PayloadHeader) => ({ type, length, sha256 });

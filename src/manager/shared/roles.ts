@@ -100,19 +100,23 @@ export function requireQueueInScope(caller: Caller | null, queue: string): void 
     throw outOfScope(caller, `queue ${queue}`);
 }
 
-/** Values of `env` are often secrets, so only the submitter and admins see them. */
+/**
+ * Values of `env` are often secrets, so only the submitter and admins see them. The same goes for
+ * the hash of an archive, with which others could test their guesses of a password on stdin.
+ */
 export function redactFor<View extends Pick<TaskSnapshot, 'run' | 'tokenId'>>(
   caller: Caller | null,
   task: View,
 ): View {
   const { run, tokenId } = task;
-  if (!('env' in run) || run.env === undefined) return task;
+  if (!('env' in run) && !('archiveSha256' in run)) return task;
   if (caller == null || caller.role === 'admin') return task;
   const isSubmitter = tokenId !== '' && caller.token === tokenId;
   if (isSubmitter) return task;
 
-  const env = Object.fromEntries(Object.keys(run.env).map((name) => [name, HIDDEN]));
-  return { ...task, run: { ...run, env } };
+  const env = run.env && Object.fromEntries(Object.keys(run.env).map((name) => [name, HIDDEN]));
+  const hidden = { ...(env && { env }), ...(run.archiveSha256 && { archiveSha256: HIDDEN }) };
+  return { ...task, run: { ...run, ...hidden } };
 }
 
 /** The name of the caller in the event log. */

@@ -25,6 +25,7 @@ import {
   WORKFLOW_RUN,
   type WorkflowSpec,
 } from '../../model/task.ts';
+import { getArchiveSha256, withoutUnreadableStdin } from '../../model/tasks/archive.ts';
 import type { SerializedValue } from '../../model/tasks/payload.ts';
 import { createSpec, optionsOf, withOptions } from '../../model/tasks/spec.ts';
 import {
@@ -224,6 +225,12 @@ export function toWorkflowTask(
   }
 
   const { id, labels, unique, submittedBy, tokenId, allowFailure } = own;
+  const archiveSha256 = members.map(getArchiveSha256).find((sha256) => sha256 !== null);
+  const contents = {
+    ...workflow,
+    uses: [...uses.values()],
+    ...(archiveSha256 && { archiveSha256 }),
+  };
   return withOptions(createSpec(id, WORKFLOW_RUN), {
     kind: 'workflow',
     queue: queueOf(members[0] as FullSpec),
@@ -232,7 +239,7 @@ export function toWorkflowTask(
     allowFailure,
     submittedBy,
     tokenId,
-    links: { ...links, workflow: { ...workflow, uses: [...uses.values()] } },
+    links: { ...links, workflow: contents },
   });
 }
 
@@ -243,7 +250,9 @@ function toComparable(request: TaskRequest): unknown {
   const { headers: _, run, array, ...options } = request;
   return [
     options,
-    run.type === 'handler' ? [run.name, identify(acceptValue(run.payload, run.input))] : run,
+    run.type === 'handler'
+      ? [run.name, identify(acceptValue(run.payload, run.input))]
+      : withoutUnreadableStdin(run),
     array && { ...array, inputs: acceptInputs(request)?.map(identify), payloads: null },
   ];
 }

@@ -20,6 +20,13 @@ import type { Replica } from '../replica/replica.ts';
 import { formatTooEarly } from '../shared/errors.ts';
 import { largerThan, measureJson, NOT_A_NUMBER, TOO_DEEP } from '../shared/json-size.ts';
 import { type Caller, checkRunPermission } from '../shared/roles.ts';
+import {
+  acceptArchive,
+  measureArchive,
+  validateArchive,
+  validateArchiveUse,
+  withArchiveMark,
+} from './archives.ts';
 import { findGatedZstd } from './compression.ts';
 import {
   countOrderedWork,
@@ -56,12 +63,19 @@ export interface Rejection extends Partial<FieldProblem> {
  * `compression` applies to an input that its sender has not encoded.
  */
 export const toTaskSpec = (
-  { state }: Replica,
+  replica: Replica,
   request: TaskRequest,
   id: TaskId,
   caller: Caller | null,
   compression: Compression = 'br',
 ): FullSpec => {
+  if (request.archive !== undefined) {
+    const { archive, ...rest } = request;
+    const input = acceptArchive(archive);
+    return { ...toTaskSpec(replica, withArchiveMark(rest, input), id, caller), input };
+  }
+
+  const { state } = replica;
   // The callback converts dates to cluster time. A time of 0 means that the option is not set.
   let spec = specFromRequest(request, id, caller?.name, caller?.token, (time) =>
     time === 0 ? 0 : toOptionTime(state.clockSegments, timeMs(time)),
@@ -90,15 +104,25 @@ export function validateTask(
     /** True for the task of a schedule or service, whose mounts are checked along with its file. */
     readonly isTemplate?: boolean;
   },
-  request: TaskRequest,
+  given: TaskRequest,
   id: TaskId,
   caller: Caller | null,
-  workflow?: { readonly maxDependencies: number; readonly parameters: ParameterValues | undefined },
+  workflow?: {
+    readonly maxDependencies: number;
+    readonly parameters: ParameterValues | undefined;
+    readonly hasArchive: boolean;
+  },
 ): number | Rejection {
+  // An archive has a limit of its own.
+  const { archive } = given;
+  const request = archive === undefined ? given : { ...given, archive: '' };
   const denied = checkRunPermission(request, caller);
   if (denied !== null) return toRejection(id, { path: [], reason: denied }, 'permissionDenied');
 
   const { state, members } = deps.replica;
+  const refusal = archive === undefined ? null : validateArchive(state, archive, [request]);
+  if (refusal !== null) return toRejection(id, refusal, refusal.code);
+
   // An option is gated until the cluster has been upgraded to the version that introduced it.
   const gatedOption =
     findGatedOption(request, state.version.number, members.versions.own) ??
@@ -129,6 +153,7 @@ export function validateTask(
   const invalid =
     validateTaskOptions(request) ??
     validateRun(request) ??
+    validateArchiveUse(request, workflow?.hasArchive ?? archive !== undefined) ??
     (request.run.type === 'handler' ? null : validateReferences(request, workflow?.parameters)) ??
     validateConstraints(request.constraints) ??
     (hasLinks(request) ? validateLinks(request, id, workflow?.maxDependencies) : null) ??
@@ -143,7 +168,7 @@ export function validateTask(
       return toRejection(id, { path: ['run', 'mounts'], reason }, 'volumeConflict');
   }
 
-  return size + storedBytes;
+  return size + storedBytes + measureArchive(archive);
 }
 
 const describeLargeTask = (maxTaskBytes: number): string =>

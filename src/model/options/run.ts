@@ -38,6 +38,26 @@ const env = option(
   { default: {}, description: 'Environment variables of the command', traits: ['service'] },
 );
 
+/** The options for what is sent with a job (tasks/archive.ts). A service cannot have them. */
+export const ARCHIVE_ROWS = {
+  archiveSha256: option(text({ minLength: 1, maxLength: 64 }), {
+    default: null,
+    description:
+      'The hash of the `archive` that was sent with the task or its workflow, in base64. The manager sets it, and only the submitter and admins see it',
+    flag: null,
+    since: 12,
+    preview: true,
+  }),
+  stdin: option(oneOf('empty', 'unreadable', 'sent', 'sentAlone'), {
+    default: 'empty',
+    description:
+      "What the command reads from stdin. With sent, that is the file .quorate-stdin of the `archive`. With sentAlone, the archive also does not become the working directory. With unreadable, a program's reads fail",
+    flag: null,
+    since: 12,
+    preview: true,
+  }),
+};
+
 export const PROGRAM_ROWS = {
   env,
   cwd: option(text({ minLength: 1, maxLength: 4096 }), {
@@ -69,6 +89,7 @@ export const PROGRAM_ROWS = {
     description:
       "How long the command's child processes may keep running after the command has ended",
   }),
+  ...ARCHIVE_ROWS,
 };
 
 /** A file or folder of the worker's machine, as a container sees it. Both paths are absolute. */
@@ -115,7 +136,8 @@ export function formatUserFlags(user: string, allowed: readonly string[]): strin
   return allowed.length === 0 ? `${flag} --allow-user ${IMAGE_USER}` : flag;
 }
 
-export const CONTAINER_ROWS = {
+/** The options of a container that a service has too. */
+export const SERVICE_CONTAINER_ROWS = {
   command: option(WORDS, {
     default: [],
     description: 'Replaces the command of the image, but not its entry point',
@@ -194,5 +216,7 @@ export const CONTAINER_ROWS = {
   }),
   ...ENGINE_ROWS,
 };
+
+export const CONTAINER_ROWS = { ...SERVICE_CONTAINER_ROWS, ...ARCHIVE_ROWS };
 
 export const ROWS_BY_RUN_TYPE = { exec: PROGRAM_ROWS, container: CONTAINER_ROWS };

@@ -1,6 +1,6 @@
 /** The options for a service's updates and health checks, and the options shared with tasks. */
 import { having, option } from './option.ts';
-import { CONTAINER_ROWS, PROGRAM_ROWS } from './run.ts';
+import { PROGRAM_ROWS, SERVICE_CONTAINER_ROWS } from './run.ts';
 import { TASK_ROWS } from './task.ts';
 import { adjust, boolean, duration, integer, map, object, sortedKeys, text } from './types.ts';
 
@@ -104,4 +104,4 @@ export const INSTANCE_ROWS = {
   stopTimeout: { ...TASK_ROWS.stopTimeout, default: 30_000 },
 };
 export const INSTANCE_PROGRAM_ROWS = having(PROGRAM_ROWS, 'service');
-export const INSTANCE_RUN_ROWS = { ...INSTANCE_PROGRAM_ROWS, ...CONTAINER_ROWS };
+export const INSTANCE_RUN_ROWS = { ...INSTANCE_PROGRAM_ROWS, ...SERVICE_CONTAINER_ROWS };

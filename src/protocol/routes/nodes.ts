@@ -79,6 +79,12 @@ export const nodeRoutes = {
     summary:
       "A worker reads the results of an attempt's dependencies, a page at a time. With `children`, it reads the results of the children with that name instead. `failedChildren` is the index of a set of children in the task's history, and selects the children that have not succeeded",
   },
+  readArchive: {
+    ...WORKER,
+    method: 'GET',
+    path: '/v1/nodes/:id/archive',
+    summary: "A worker reads the files that were sent with an attempt's task, a page at a time",
+  },
   readHistory: {
     ...WORKER,
     method: 'GET',

@@ -122,6 +122,13 @@ export const TaskRequestSchema = Closed({
         'When one task of the array or workflow fails, the remaining tasks are cancelled',
     }),
   ),
+  archive: Type.Optional(
+    Type.String({
+      ...PREVIEW,
+      description:
+        'A tar.gz of at most 8 MiB, in base64. Each attempt of a program or container gets its own copy of these files as its working directory. `packFiles` in the SDK and `--send` make such an archive',
+    }),
+  ),
 });
 /**
  * A task to submit. All but `run` is optional. A duration is milliseconds, or a string like

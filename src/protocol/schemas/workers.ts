@@ -190,7 +190,7 @@ export const ReportedResultSchema = Type.Partial(
   Type.Object({ ...AttemptResultSchema.properties, dateRuns: DateRunsSchema }),
 );
 
-const NOT_FOR_CHILDREN = ['id', 'dependsOn', 'array', 'failFast'] as const;
+const NOT_FOR_CHILDREN = ['id', 'dependsOn', 'array', 'failFast', 'archive'] as const;
 export type ChildRequest = Omit<TaskRequest, (typeof NOT_FOR_CHILDREN)[number]>;
 const ChildSchema = Type.Unsafe<ChildRequest>(
   Type.Omit(TaskRequestSchema, [...NOT_FOR_CHILDREN], closed),

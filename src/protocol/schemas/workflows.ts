@@ -20,8 +20,11 @@ import {
   TaskStateSchema,
 } from './tasks.ts';
 
+// A workflow has one archive for all its tasks.
+const { archive, ...MemberFields } = TaskRequestSchema.properties;
+
 export const WorkflowTaskRequestSchema = Closed({
-  ...TaskRequestSchema.properties,
+  ...MemberFields,
   id: Type.String({
     pattern: '^[A-Za-z0-9][A-Za-z0-9._-]{0,125}$',
     description:
@@ -47,6 +50,7 @@ export const WorkflowDefinitionSchema = Closed({
   ),
   unique: TaskRequestSchema.properties.unique,
   failFast: TaskRequestSchema.properties.failFast,
+  archive,
 });
 export type WorkflowDefinition = Static<typeof WorkflowDefinitionSchema>;
 

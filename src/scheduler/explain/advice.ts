@@ -19,7 +19,7 @@ import { describeUnset, isSecretId, listSecretIds } from '../../model/secret.ts'
 import { NO_DEVICES, type Task } from '../../model/task.ts';
 import { isJob } from '../../model/tasks/kind.ts';
 import { shell } from '../../model/text/shell.ts';
-import { findGrants } from '../../model/worker-features.ts';
+import { FILES_RELEASE, findGrants } from '../../model/worker-features.ts';
 import type { Explanation } from '../../protocol/schemas/tasks.ts';
 import { formatResume } from '../../protocol/text/queues.ts';
 import type { ExplainContext } from './context.ts';
@@ -155,6 +155,8 @@ function adviseOnGeneralLack(
     return 'Start a worker that may run containers, on a machine with Docker or Podman: quorate worker --allow container.';
   if (verdicts.every(has('thirdPartyWorker')))
     return "Start one of Quorate's own workers: quorate worker --managers ...";
+  if (verdicts.every(has('filesUnsupported')))
+    return `Upgrade a worker to ${FILES_RELEASE} or later.`;
   if (verdicts.every(has('grantMissing')))
     return `Start a worker with ${findMissingGrantFlags(findGrants(run) ?? [])}.`;
 

@@ -27,7 +27,7 @@ import type { Constraint, DeviceCounts, Resources, Task, TaskSpec } from '../../
 import { isJob } from '../../model/tasks/kind.ts';
 import type { ClusterTime } from '../../model/time.ts';
 import { invariant } from '../../model/util/invariant.ts';
-import { findOwnWorkerNeed } from '../../model/worker-features.ts';
+import { FILES_RELEASE, findOwnWorkerNeed } from '../../model/worker-features.ts';
 import type { ReservedCapacity } from '../capacity/reserved-capacity.ts';
 
 /**
@@ -49,6 +49,7 @@ export type ReasonCode =
   | 'programsNotAllowed'
   | 'noContainers'
   | 'thirdPartyWorker'
+  | 'filesUnsupported'
   | 'workerOutdated'
   | 'grantMissing'
   | 'otherNode'
@@ -89,6 +90,10 @@ const DETAILS: Record<CheckCode, (node: NodeEntry, needed: Requirements) => Reas
   thirdPartyWorker: (_, task) => ({
     code: 'thirdPartyWorker',
     detail: `its worker is a third party's, and only Quorate's own workers support ${findOwnWorkerNeed(task)}`,
+  }),
+  filesUnsupported: () => ({
+    code: 'filesUnsupported',
+    detail: `its worker cannot move a task's files: that needs Quorate's own worker of ${FILES_RELEASE} or later`,
   }),
   grantMissing: (node, { run }) => ({
     code: 'grantMissing',

@@ -17,7 +17,12 @@ export interface LeaderAccess {
  * leader's refusal `isFinal`, for example because the attempt is not current any more.
  */
 export async function callLeader<
-  Route extends 'listResults' | 'readHistory' | 'takeVolumeStep' | 'findDeletedLogs',
+  Route extends
+    | 'listResults'
+    | 'readArchive'
+    | 'readHistory'
+    | 'takeVolumeStep'
+    | 'findDeletedLogs',
 >(
   { connection, nodeId, clock }: LeaderAccess,
   route: Route,

@@ -50,7 +50,7 @@ export class Attempt {
   timeoutTimer: Timer | null = null;
   /** Hides the secrets in the attempt's output. This is null if the attempt has no secrets. */
   mask: SecretMask | null = null;
-  /** Aborts the attempt's requests for the results of its dependencies, if it has such results. */
+  /** Aborts the attempt's requests for the results of its dependencies and for its files, if any. */
   readonly resultRequests: AbortController | null;
   /** This is null until the handler uses the task's history, or the managers append to it. */
   history: RemoteHistory | null = null;
@@ -72,7 +72,8 @@ export class Attempt {
     this.ranBeforeMs = adopted?.ranMs ?? 0;
     this.slots = assignment.slots ?? 1;
     this.resources = adopted?.resources ?? NO_ATTEMPT_RESOURCES;
-    this.resultRequests = assignment.hasResults ? new AbortController() : null;
+    const hasRequests = assignment.hasResults || 'archiveSha256' in assignment.run;
+    this.resultRequests = hasRequests ? new AbortController() : null;
   }
 
   get isStopping(): boolean {

@@ -54,9 +54,10 @@ import { PrefetchedAttempts } from './prefetched.ts';
 import { RateGuard } from './rate-guard.ts';
 import type { Outbox, OutcomeItem } from './reports.ts';
 import { ResultCache } from './result-cache.ts';
+import { SentFiles } from './sent-files.ts';
 
 export interface AttemptsOptions
-  extends Omit<LaunchOptions, 'rateGuard' | 'resetTimeout' | 'resultCache'> {
+  extends Omit<LaunchOptions, 'rateGuard' | 'resetTimeout' | 'resultCache' | 'sentFiles'> {
   readonly events: WorkerEmitter;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -119,6 +120,7 @@ export class Attempts {
     this.#options = {
       ...options,
       resultCache: this.resultCache,
+      sentFiles: new SentFiles(options.resultSource),
       rateGuard: this.#rateGuard,
       resetTimeout: (epoch, next) => this.#resetTimeout(epoch, next),
     };

@@ -4,6 +4,7 @@
 
 import { describeUnset, isSecretId, toSecretName } from '../../model/secret.ts';
 import type { InstanceStatus } from '../../model/service.ts';
+import type { ArchiveFields } from '../../model/tasks/archive.ts';
 import type { VolumeTaskHost } from '../backups/context.ts';
 import { createVolumeTaskExecutor } from '../backups/task.ts';
 import {
@@ -25,6 +26,7 @@ import type { Volumes } from '../volumes/volumes.ts';
 import type { Attempt } from './attempt.ts';
 import type { TaskLogs } from './logs.ts';
 import { fetchResults } from './results.ts';
+import type { SentFiles } from './sent-files.ts';
 import { type HistoryOptions, RemoteHistory } from './step-history.ts';
 
 /** The executor for each type of `run`. */
@@ -46,6 +48,7 @@ export interface LaunchOptions extends HistoryOptions {
   readonly secrets: () => Pick<Secrets, 'read' | 'readFile'> | null;
   readonly instanceHost: InstanceHost;
   readonly volumes: Volumes;
+  readonly sentFiles: SentFiles;
 }
 
 const MAX_HEALTH_CHARS = 500;
@@ -110,6 +113,7 @@ function createHooks(attempt: Attempt, options: LaunchOptions): ExecutorHooks {
   const { outbox, logs, resultSource } = options;
   const { assignment, resultRequests, mask } = attempt;
   const { taskId, epoch } = assignment;
+  const { archiveSha256 } = assignment.run as ArchiveFields;
   const output = logs.begin(assignment);
   if (mask !== null) output.mask(mask);
 
@@ -125,9 +129,13 @@ function createHooks(attempt: Attempt, options: LaunchOptions): ExecutorHooks {
     onStuck: ({ result, bytes }) => outbox.stuck(taskId, epoch, toReportedResult(result), bytes),
     output,
     readResults:
-      resultRequests === null
+      resultRequests === null || !assignment.hasResults
         ? undefined
         : (cursor) => fetchResults(resultSource(), assignment, cursor, resultRequests.signal),
+    readSent:
+      resultRequests === null || archiveSha256 == null
+        ? undefined
+        : () => options.sentFiles.read(assignment, archiveSha256, resultRequests.signal),
     resume: (resumedId, resumedEpoch, write) => void outbox.write(resumedId, resumedEpoch, write),
     openHistory: () => openHistory(attempt, options),
   };

@@ -42,6 +42,7 @@ export const RULES_OUTSIDE_APPLY: Partial<Record<Rule, string>> = {
   // `apply` reads this rule only from a history's `rulesVersion`, which `taskRules` gates.
   exactValues: 'test/integration/cluster/task-rules.test.ts',
   renamedSteps: 'test/integration/sdk/steps/renamed-steps.test.ts',
+  sentArchives: 'test/integration/manager/api/archives.test.ts',
   declaredChunks: 'test/integration/sdk/steps/upgrades-and-failovers.test.ts',
   chunkMarks: 'test/integration/sdk/steps/upgrades-and-failovers.test.ts',
   irreversibleUndosFirst: 'test/integration/sdk/steps/upgrades-and-failovers.test.ts',

@@ -74,6 +74,9 @@ const LISTERS: Record<string, Lister> = {
   's/': encodeEach(({ schedules }) =>
     Array.from(schedules.values(), (schedule) => [schedule.id, schedule]),
   ),
+  'ta/': encodeEach(({ archives }) =>
+    Array.from(archives.values(), (archive) => [archive.id, archive]),
+  ),
   'tl/': encodeEach(({ attemptLogs }) => attemptLogs.records()),
   'u/': encodeEach(({ uniqueKeys }) =>
     uniqueKeys.retained.map(({ heapIndex: _, ...stored }) => [stored.queuedSeq, stored]),

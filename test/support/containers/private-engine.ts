@@ -29,6 +29,7 @@ const PROGRAMS = [
   'mkfifo',
   'rm',
   'seq',
+  'sha256sum',
   'sleep',
   'tail',
   'touch',

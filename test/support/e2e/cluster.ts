@@ -105,7 +105,12 @@ export function startCli(t: Test, args: readonly string[], options: CliOptions =
     path === undefined ? null : openSync(path, 'w'),
   );
   const child = spawn(process.execPath, [options.main ?? CLI, ...args], {
-    stdio: ['pipe', files[0] ?? 'pipe', files[1] ?? 'pipe'],
+    // With a pipe as its stdin, `quorate run` would add a hint to each failure.
+    stdio: [
+      options.input === undefined ? 'ignore' : 'pipe',
+      files[0] ?? 'pipe',
+      files[1] ?? 'pipe',
+    ],
     env: {
       ...process.env,
       NO_COLOR: '1',

@@ -6,6 +6,7 @@ import {
   payloadKey,
 } from '../../../src/cluster/codec/records.ts';
 import { listOpenChildren } from '../../../src/cluster/queries/steps/history.ts';
+import type { Archive } from '../../../src/cluster/state/archives.ts';
 import { indexedPairs } from '../../../src/cluster/state/nodes/label-index.ts';
 import { addDevices } from '../../../src/cluster/state/nodes/placement.ts';
 import { dueAt, sameRequirements } from '../../../src/cluster/state/queues/waiting-tasks.ts';
@@ -71,6 +72,10 @@ export function checkPayloads(records: ReadonlyMap<string, Uint8Array>): void {
 
   for (const [key, value] of records) {
     if (key.startsWith('wd/')) claim(decodeRecord(value, key));
+    if (key.startsWith('ta/')) {
+      const { payload } = decodeRecord<Archive>(value, key);
+      invariant(unused.delete(payloadKey(payload.id)), 'no archive is lost or shared', key);
+    }
     if (!key.startsWith('t/') && !key.startsWith('f/')) continue;
     for (const task of decodePack(value)) {
       if (task.status.history !== null) {

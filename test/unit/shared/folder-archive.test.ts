@@ -16,8 +16,8 @@ import { buffer } from 'node:stream/consumers';
 import {
   ENTRY_TIME,
   packFolder,
+  readEntry,
   readFolder,
-  readFromDisk,
   unpackFolder,
 } from '../../../src/shared/folder-archive.ts';
 import { type NewEntry, packArchive } from '../../../src/shared/tar.ts';
@@ -38,8 +38,12 @@ function createSource(root: string): string {
   return source;
 }
 
-const pack = async (source: string, paths = PATHS) =>
-  buffer(await packFolder(readFromDisk(source, paths)));
+async function pack(source: string, paths = PATHS): Promise<Buffer> {
+  async function* readAll() {
+    for (const path of paths) yield* readEntry(join(source, path), path);
+  }
+  return buffer(await packFolder(readAll()));
+}
 
 t.test('a folder arrives with its links and executable bits', async (t) => {
   const root = t.testdir({ ours: {}, gnu: {} });

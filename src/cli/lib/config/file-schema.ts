@@ -11,6 +11,10 @@ const ENV_FILE_SCHEMA = {
   type: ['array', 'string'],
   description: 'Files with lines of NAME=VALUE, which are added to env',
 };
+const SEND_SCHEMA = {
+  type: ['array', 'string'],
+  description: 'Files and folders to send, relative to this file',
+};
 
 /** Takes the schema of the API's request, and adds the forms that only a file may have. */
 export function formatFileSchema(schema: object): string {
@@ -45,10 +49,11 @@ function widenProperties(properties: Fields): Fields {
   const widened = mapFields(properties, (schema, name) =>
     COMMAND_FIELDS.includes(name) ? { anyOf: [schema, COMMAND_SCHEMA] } : schema,
   ) as Fields;
+  const send = 'archive' in properties && { send: SEND_SCHEMA };
   const isTask = 'run' in properties;
-  if (isTask) return { ...HANDLER_FIELDS, ...widened };
+  if (isTask) return { ...HANDLER_FIELDS, ...send, ...widened };
 
   // The `run` of a container has a `type`, and keeps its `command`.
   const takesRun = 'command' in properties && !('type' in properties);
-  return takesRun ? { run: COMMAND_SCHEMA, ...widened } : widened;
+  return takesRun ? { run: COMMAND_SCHEMA, ...widened } : { ...send, ...widened };
 }

@@ -10,20 +10,15 @@ import { CONDITIONS } from '../../../model/task.ts';
 import { shell } from '../../../model/text/shell.ts';
 import type { TaskRequest } from '../../../protocol/schemas/tasks.ts';
 import { keepElementTexts, keepInputText } from '../../../shared/input-texts.ts';
+import { readTextFile, STDIN } from '../../../shared/text-file.ts';
 import { UsageError } from '../../../terminal/exit.ts';
 import { collect } from '../command.ts';
-import {
-  addFlags,
-  type Flag,
-  type FlagValues,
-  listFlags,
-  parseFlags,
-  rejectFlags,
-} from '../flags/from-options.ts';
+import { addFlags, type Flag, listFlags, parseFlags, rejectFlags } from '../flags/from-options.ts';
 import { parseId, parseInteger, parseJson, parsePair } from '../flags/parse.ts';
+import { addSendOptions, type SendFlags } from './send.ts';
 
 /** The values of the flags that describe a task. */
-export interface TaskFlags extends FlagValues {
+export interface TaskFlags extends SendFlags {
   id?: string;
   handler?: string;
   input?: string;
@@ -32,6 +27,7 @@ export interface TaskFlags extends FlagValues {
   skipResults?: boolean;
   array?: string;
   inputs?: string;
+  eachLine?: string;
   matrix?: string[];
   param?: string[];
   maxParallel?: string;
@@ -57,6 +53,7 @@ export function addTaskOptions(command: Command): Command {
       '--image <name>',
       "run the command in a container of this image. If you give no command, the image's own command runs",
     );
+  addSendOptions(command);
   return addFlags(command, [...ONLY_CONTAINER_FLAGS, ...PROGRAM_FLAGS, ...listFlags(REQUEST_ROWS)])
     .option(
       '--depends-on <id[=condition]>',
@@ -69,6 +66,10 @@ export function addTaskOptions(command: Command): Command {
       'run the task once for each index in a range, such as 1-5000. Each element has the id ID:INDEX, and finds its index in QUORATE_ARRAY_INDEX',
     )
     .option('--inputs <json>', 'run the task once for each item of this JSON list, as an array')
+    .option(
+      '--each-line <path>',
+      'run the task once for each line of this file that is not blank, as an array; use - to read stdin. A command finds its line in QUORATE_ARRAY_INPUT',
+    )
     .option(
       '--matrix <name=values>',
       'run the task once for each combination of values, as an array, such as NODE=20,22; may be repeated',
@@ -117,11 +118,15 @@ function parseWorkflowFlags(flags: TaskFlags): Pick<TaskRequest, 'dependsOn' | '
 
 /** Returns null if the task is not an array. */
 function parseArray(flags: TaskFlags): NonNullable<TaskRequest['array']> | null {
-  const { array, inputs, matrix, maxParallel } = flags;
-  if (array === undefined && inputs === undefined && matrix === undefined) {
+  const { array, inputs, eachLine, matrix, maxParallel } = flags;
+  if ((array ?? inputs ?? eachLine ?? matrix) === undefined) {
     if (maxParallel === undefined) return null;
-    throw new UsageError('--max-parallel goes with --array, --inputs or --matrix');
+    throw new UsageError('--max-parallel goes with --array, --inputs, --each-line or --matrix');
   }
+  if (eachLine !== undefined && (array ?? inputs ?? matrix) !== undefined)
+    throw new UsageError(
+      '--each-line makes the array by itself: remove --array, --inputs and --matrix',
+    );
 
   const [, from, to] = /^(\d{1,10})-(\d{1,10})$/.exec(array ?? '') ?? [];
   if (array !== undefined && from === undefined)
@@ -131,6 +136,7 @@ function parseArray(flags: TaskFlags): NonNullable<TaskRequest['array']> | null 
   return {
     ...(array !== undefined && { from: Number(from), to: Number(to) }),
     ...(inputs !== undefined && { inputs: parseJson(inputs, '--inputs') as unknown[] }),
+    ...(eachLine !== undefined && { inputs: readInputLines(eachLine) }),
     ...(lists && {
       matrix: Object.fromEntries(lists.map(([name, values]) => [name, values.split(',')])),
     }),
@@ -138,6 +144,19 @@ function parseArray(flags: TaskFlags): NonNullable<TaskRequest['array']> | null 
       maxParallel: parseInteger(maxParallel, '--max-parallel', 1, 2 ** 31 - 1),
     }),
   };
+}
+
+function readInputLines(path: string): string[] {
+  let text: string;
+  try {
+    text = readTextFile(path === '-' ? STDIN : path);
+  } catch (error) {
+    throw new UsageError(`--each-line ${path}: ${(error as Error).message}`);
+  }
+
+  const lines = text.split(/\r?\n/).filter((line) => line.trim() !== '');
+  if (lines.length === 0) throw new UsageError(`--each-line ${path}: it has no lines`);
+  return lines;
 }
 
 /**
@@ -149,12 +168,12 @@ export function rejectSingleTaskFlags(
   otherNames: readonly string[],
   place: string,
 ): void {
-  const named = [...otherNames, 'handler', 'input', 'cwd', 'image'].map((key) => ({
+  const named = [...otherNames, 'handler', 'input', 'cwd', 'image', 'stdin'].map((key) => ({
     name: `--${key}`,
     key,
   }));
   rejectFlags(
-    [...named, ...ONLY_CONTAINER_FLAGS],
+    [...named, { name: '--each-line', key: 'eachLine' }, ...ONLY_CONTAINER_FLAGS],
     flags,
     `is for one task: with --file, set it in ${place}`,
   );

@@ -9,6 +9,7 @@ import {
   taskDefaults,
   withCommandDefaults,
 } from '../tasks/flags.ts';
+import { withSendOfFile } from '../tasks/send.ts';
 
 export const isWorkflowFile = (path: string): boolean => /\.ya?ml$/i.test(path);
 
@@ -52,7 +53,8 @@ export async function readWorkflowFile(
       );
   }
 
-  return { workflow: applyFlags(written, flags, given), file };
+  const workflow = applyFlags(written, flags, given);
+  return { workflow: await withSendOfFile(workflow, { file, path, place: [] }, flags), file };
 }
 
 function applyFlags(

@@ -15,6 +15,7 @@ import { getEventQueues } from '../../state/events/recorder.ts';
 import { scheduleBytes } from '../../state/sizes.ts';
 import type { ApplyContext, ClusterState } from '../../state/state.ts';
 import { type CheckContext, checkSpace } from '../../state/usage.ts';
+import { withoutArchive } from '../tasks/archives.ts';
 import { sameInput, sameSpec } from '../tasks/spec.ts';
 import { checkScheduledDependencies } from '../workflows/check-submit.ts';
 import { catchesUpSerially, changed, notFound, skip } from './runs.ts';
@@ -180,6 +181,6 @@ export const sameSchedule = (context: CheckContext, a: ScheduleSpec, b: Schedule
   sameJson(a.trigger, b.trigger) &&
   a.task.options.explicitMask === b.task.options.explicitMask &&
   sameSpec(a.task, b.task) &&
-  sameInput(context, a.task.input, b.task.input) &&
+  sameInput(context, withoutArchive(a.task).input, withoutArchive(b.task).input) &&
   sameJson(a.task.own.links?.scope ?? null, b.task.own.links?.scope ?? null) &&
   sameJson(a.task.own.headers, b.task.own.headers);

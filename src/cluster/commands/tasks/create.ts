@@ -18,6 +18,7 @@ import { findSlot } from '../../state/tasks/finished.ts';
 import { storeInput } from '../../state/tasks/payloads.ts';
 import { enqueueUnlessBlocked } from '../../state/tasks/unique-keys.ts';
 import { hasMaxParallel } from '../../state/workflows/graph-node.ts';
+import { storeArchive } from './archives.ts';
 
 /** What a new task inherits from the task that it replaces, or a retried task from its last run. */
 export interface CarriedOver {
@@ -42,7 +43,7 @@ function withApplication({ tasks }: ClusterState, spec: FullSpec): FullSpec {
 export function addTask(context: ApplyContext, spec: FullSpec, carried: CarriedOver | null): void {
   const { state, index } = context;
   const created = createTask(
-    storeInput(state, withApplication(state, spec)),
+    storeInput(state, storeArchive(state, withApplication(state, spec))),
     carried?.submitted ?? context.submitted,
     carried?.queuedSeq ?? ++state.queuedSeq,
     carried === null ? NEW_STATUS : { ...NEW_STATUS, ...carried.status, revision: index },

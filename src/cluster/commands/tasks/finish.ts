@@ -56,6 +56,7 @@ import { noteUndoneChild } from '../steps/manual-retry.ts';
 import { beginUndoing, endUndoing, setForced } from '../steps/undo.ts';
 import { cancelHistory, endChildren, parkWaits } from '../steps/waits.ts';
 import { markRolledBack } from '../workflows/separate-rollbacks.ts';
+import { closeArchive } from './archives.ts';
 import {
   closeAttempt,
   endsUndoAfterDeadline,
@@ -493,6 +494,7 @@ function archiveTask(
   removeEntry(context, task);
 
   state.schedules.onFinished(task);
+  closeArchive(state, task);
   if (task.options.kind === 'instance') onInstanceFinished(context, task);
   else if (task.options.kind === 'backup') onBackupTaskFinished(context, task);
   else if (isPreflight(task.options)) onPreflightFinished(context, task);

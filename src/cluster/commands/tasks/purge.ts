@@ -24,6 +24,7 @@ import {
   type Task,
   type TaskLinks,
 } from '../../../model/task.ts';
+import { withoutUnreadableStdin } from '../../../model/tasks/archive.ts';
 import { eraseErrors } from '../../../model/tasks/erased-errors.ts';
 import { EVENT_KINDS, isJob } from '../../../model/tasks/kind.ts';
 import { createTask, withOptions } from '../../../model/tasks/spec.ts';
@@ -47,6 +48,7 @@ import {
 } from '../../state/tasks/finished.ts';
 import { deletePayload, payloadsOf } from '../../state/tasks/payloads.ts';
 import { hashString } from '../../state/util/id-hash.ts';
+import { deleteArchive } from './archives.ts';
 import { checkNotRetried, markBeingDeleted } from './delete-mark.ts';
 import { recordDeletion, recordRemovedSuccess } from './removals.ts';
 
@@ -205,6 +207,7 @@ function releaseSlot(state: ClusterState, slot: Slot, { task }: Tombstone): void
   const { counts, graph } = state;
   recordRemovedSuccess(state, slot);
   if (holdsTask(slot.state) && isJob(slot)) counts[slot.state]--;
+  if (holdsTask(slot.state)) deleteArchive(state, slot.id);
 
   // An *early end* records that a task has finished before its own dependencies. Only dependents
   // need that, and no new task can depend on a task whose outcome is forgotten.
@@ -446,6 +449,6 @@ function withoutOutcome(digest: FullTask): FullTask {
 }
 
 function hashRun({ run, input }: FullSpec): number {
-  if (run.type !== 'handler') return hashString(JSON.stringify(run));
+  if (run.type !== 'handler') return hashString(JSON.stringify(withoutUnreadableStdin(run)));
   return typeof input === 'string' ? hashString(input) : 0;
 }

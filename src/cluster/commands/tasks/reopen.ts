@@ -13,6 +13,7 @@ import { findOwnHalt } from '../queues/ordered-groups.ts';
 import { restoreHold } from '../steps/held-undos.ts';
 import { dropHistory, reopenHistory } from '../steps/manual-retry.ts';
 import { beginUndoing, setForced } from '../steps/undo.ts';
+import { reopenArchive } from './archives.ts';
 import { addTask } from './create.ts';
 import { markRetried } from './purge.ts';
 import {
@@ -54,6 +55,7 @@ export function reopen(
 
   removeHalt(state.queues, finished.id);
   markRetried(context, finished);
+  reopenArchive(state, finished.id);
   state.graph.onRetried(finished);
   for (const log of finished.status.logs) state.attemptLogs.add(finished.id, log);
   if (workflow !== undefined) state.graph.openWorkflow(finished.id, workflow, getTally(finished));

@@ -15,6 +15,7 @@ import { isRunOf } from '../../../model/schedule.ts';
 import type { AbortedStepsChoice } from '../../../model/steps/history.ts';
 import { getUndoState, hasUndoBegun } from '../../../model/steps/undo.ts';
 import { RECORD_LOST, type Task, type TaskSpec } from '../../../model/task.ts';
+import { getArchiveSha256 } from '../../../model/tasks/archive.ts';
 import { withStatus } from '../../../model/tasks/spec.ts';
 import { shell } from '../../../model/text/shell.ts';
 import { hasRule } from '../../../model/versions.ts';
@@ -111,6 +112,9 @@ export function checkTaskItself(
   }
   if (onlyUndoes(finished, choices)) return null;
 
+  if (!choices.isForUndo && lacksArchive(context, finished))
+    return rejected(id, 'the files that were sent with it are no longer kept: submit it again');
+
   // Unless the retry is `fresh`, the stored steps are replayed, and may lead to the same end again.
   const obstacle = fresh
     ? null
@@ -132,6 +136,13 @@ export function findMissedDeadline(state: ClusterState, finished: Task): Deadlin
     result: null,
   });
   return isOverdue(retried, state.nowMs) ? (nextDeadline(retried)?.deadline as Deadline) : null;
+}
+
+function lacksArchive(context: Reader, task: Task): boolean {
+  const sha256 = getArchiveSha256(task);
+  if (sha256 === null) return false;
+  const owner = listLineage(context, task).at(-1) as TaskSpec;
+  return context.state.archives.get(owner.id)?.payload.sha256 !== sha256;
 }
 
 /** The tasks that the cluster creates for services and volumes cannot be retried. */
@@ -274,7 +285,7 @@ function checkOrder(context: ApplyContext, spec: TaskSpec, cost: Cost): Outcome 
 }
 
 /** The task, followed by the array and workflow that contain it, innermost first. */
-function listLineage(context: ApplyContext, spec: TaskSpec): TaskSpec[] {
+function listLineage(context: Reader, spec: TaskSpec): TaskSpec[] {
   const parentId = spec.own.links?.parent;
   const parent = parentId && findTaskOrRemains(context, parentId);
   return parent ? [spec, ...listLineage(context, parent)] : [spec];

@@ -19,6 +19,7 @@ import {
   type StoredRun,
   type TaskLinks,
 } from '../../../model/task.ts';
+import { withoutUnreadableStdin } from '../../../model/tasks/archive.ts';
 import type { SerializedValue, StoredValue } from '../../../model/tasks/payload.ts';
 import {
   createSpec,
@@ -121,7 +122,7 @@ export function sameSpec(a: FullSpec, requested: FullSpec): boolean {
     sameLinks(a.own.links, b.own.links) &&
     sameFields<Partial<StoredOptions>>(SHARED_TASK_OPTIONS, a.options, b.options) &&
     sameFields<Partial<StoredOptions>>(OWN_TASK_OPTIONS, a.own, b.own) &&
-    sameJson(a.run as Json, b.run as Json)
+    sameJson(withoutUnreadableStdin(a.run) as Json, withoutUnreadableStdin(b.run) as Json)
   );
 }
 

@@ -27,6 +27,7 @@ import { withDefaultsOf, withQueueDefaults } from '../queues/defaults.ts';
 import { recordCaller } from '../repeated-calls.ts';
 import { expandIfOrdered } from '../workflows/advance.ts';
 import { planLinkedTasks } from '../workflows/check-submit.ts';
+import { withoutArchive } from './archives.ts';
 import { addTask } from './create.ts';
 import { digestSpec } from './purge.ts';
 import { sameInput, sameSpec } from './spec.ts';
@@ -48,7 +49,8 @@ function findOrAdd(context: ApplyContext, requested: FullSpec): Outcome {
 
   if (existing !== undefined) {
     const isDeleted = slot?.isDeleted === true;
-    return answerRepeat(context, requested, existing, isDeleted);
+    // The hash of an archive is part of the run, so the archive itself need not be compared.
+    return answerRepeat(context, withoutArchive(requested), existing, isDeleted);
   }
 
   // The id may be reserved for an element of an array that has yet to be created.

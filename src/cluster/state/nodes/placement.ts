@@ -31,9 +31,11 @@ import type { ClusterTime } from '../../../model/time.ts';
 import { addToSum } from '../../../model/util/multimap.ts';
 import type { VolumeUse } from '../../../model/volume.ts';
 import {
+  canMoveFiles,
   findGrants,
   findOwnWorkerNeed,
   isOwnWorker,
+  movesFiles,
   type RunKind,
 } from '../../../model/worker-features.ts';
 import type { NodeEntry, NodeLoad, Requirements, TaskEntry } from '../entries.ts';
@@ -401,6 +403,11 @@ export const NODE_CHECKS = [
     kind: 'spec',
     fails: ({ capabilities }, task) =>
       findOwnWorkerNeed(task) !== null && !isOwnWorker(capabilities?.features),
+  },
+  {
+    code: 'filesUnsupported',
+    kind: 'spec',
+    fails: (node, { run }) => movesFiles(run) && !canMoveFiles(node),
   },
   {
     code: 'grantMissing',

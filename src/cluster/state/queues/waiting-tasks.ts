@@ -26,7 +26,7 @@ import {
 import { awaitsRetry } from '../../../model/tasks/attempts.ts';
 import type { ClusterTime } from '../../../model/time.ts';
 import { countLeading } from '../../../model/util/binary-search.ts';
-import { findGrants, type RunKind, toRunKind } from '../../../model/worker-features.ts';
+import { findGrants, movesFiles, type RunKind, toRunKind } from '../../../model/worker-features.ts';
 import { nonDefaultFields, sameFields } from '../../codec/fields.ts';
 import type {
   GroupEntry,
@@ -129,10 +129,11 @@ export const anyPlaceable = ({ active, quarantined }: Queues): boolean =>
 function formatKind(run: RunKind): string {
   if (run.type === 'handler') return `@${run.name}`;
   if (run.type === 'workflow') return '';
-  if (run.type === 'exec') return run.stopScope ?? '';
+  const files = movesFiles(run) ? '+' : '';
+  if (run.type === 'exec') return files + (run.stopScope ?? '');
 
   const grants = findGrants(run);
-  return grants === null ? '#' : `#${JSON.stringify(grants)}`;
+  return files + (grants === null ? '#' : `#${JSON.stringify(grants)}`);
 }
 
 const sameKind = (a: RunKind, b: RunKind): boolean =>

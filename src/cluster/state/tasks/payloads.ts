@@ -143,7 +143,7 @@ export const deletePayload = ({ payloads }: PayloadState, id: number): void =>
  * Moves a payload's data into a record. A payload that already has a record, as after a retry,
  * stays as it is.
  */
-function store(state: PayloadState, payload: Payload): Payload {
+export function storePayload(state: PayloadState, payload: Payload): Payload {
   if (payload.data === undefined) return payload;
   state.payloadSeq++;
   state.payloads.add(payloadKey(state.payloadSeq), toBytes(payload.data));
@@ -151,12 +151,12 @@ function store(state: PayloadState, payload: Payload): Payload {
 }
 
 export const storeInput = (state: PayloadState, spec: FullSpec): FullSpec =>
-  typeof spec.input === 'string' ? spec : { ...spec, input: store(state, spec.input) };
+  typeof spec.input === 'string' ? spec : { ...spec, input: storePayload(state, spec.input) };
 
 export const storeResult = (state: PayloadState, result: AttemptResult | null) =>
   typeof result?.payload !== 'object'
     ? result
-    : { ...result, payload: store(state, result.payload) };
+    : { ...result, payload: storePayload(state, result.payload) };
 
 /** Copies a result for another task. The copy's payload will get a record of its own. */
 export function copyResult(

@@ -187,7 +187,9 @@ function objectMismatch(
   const unknown = names.find((name) => findSchema(name) === undefined);
   if (unknown !== undefined && schema.additionalProperties === false) {
     const fields = Object.keys(known);
-    const hint = didYouMean(unknown, fields) || `; known: ${fields.join(', ') || 'none'}`;
+    // Files and the command line say `send`, and pack the paths themselves.
+    const meant = unknown === 'send' && 'archive' in known ? '; did you mean archive?' : '';
+    const hint = meant || didYouMean(unknown, fields) || `; known: ${fields.join(', ') || 'none'}`;
     const [pattern] = patterns[0] ?? [];
     const reason = pattern
       ? `the name is not valid: expected ${describePattern(pattern)}`

@@ -18,6 +18,7 @@
  * lease ends. A *preflight* only creates a container, to check that a new version could run here.
  */
 import type { ContainerRun } from '../../../model/task.ts';
+import { hasSentStdin } from '../../../model/tasks/archive.ts';
 import type { ExecSpec } from '../../../protocol/schemas/exec.ts';
 import type { Assignment } from '../../../protocol/schemas/workers.ts';
 import { pause, type Timer, waitAtMost } from '../../../shared/clock.ts';
@@ -57,6 +58,7 @@ import { ContainerOutput } from './logs/output.ts';
 import { checkCreated } from './preflight.ts';
 import { RestartWatch } from './restart-watch.ts';
 import { openResultsFile } from './results-archive.ts';
+import { attachStdin } from './sent-files.ts';
 
 /** How long a new task waits for an unavailable engine before it is released. */
 const ENGINE_WAIT_MS = 2000;
@@ -113,6 +115,8 @@ export class ContainerAttempt implements RunningAttempt {
 
   /** The container exited while the worker was not watching, so others may have stopped it. */
   #exitedUnobserved = false;
+  /** The engine itself has told this attempt that the container has exited. */
+  #hasWatchedExit = false;
   /** Whether Docker had live restore when this worker last saw the job's container run. */
   #hadLiveRestore = Promise.resolve(false);
   /** Whether the job's progress says that its outcome has to wait for the engine. */
@@ -384,6 +388,13 @@ export class ContainerAttempt implements RunningAttempt {
     if (state === 'created') return this.#runFromBeginning();
     if (this.#onlyCreatesContainer) return this.#outcomeWithoutStart(id);
 
+    // Its input has ended with the lost connection, so it may succeed with only a part of it.
+    if (hasSentStdin(this.#run) && !this.#hasWatchedExit) {
+      await docker.containers.kill(id).catch(() => {});
+      const error = 'the connection to the container broke, so it may lack a part of its stdin';
+      return createOutcome('released', { ...this.#hooks.output.result(), error });
+    }
+
     const copied = this.#output.resume(id, isRestart);
     return this.#followToExit(id, state, copied);
   }
@@ -420,6 +431,8 @@ export class ContainerAttempt implements RunningAttempt {
   async #startAndFollow(id: string): Promise<ExecutionOutcome> {
     await this.#restartWatch.begin(id);
     const { copied } = await this.#output.attach(id);
+    const sent = hasSentStdin(this.#run) ? this.#hooks.readSent?.() : undefined;
+    if (sent) await attachStdin(this.#context.docker, id, sent, this.#watching.signal);
     const watchdogError = await this.#startWatchdog(id);
     if (watchdogError !== null) return exclusiveUnsupported(watchdogError);
     if (this.#stopReason !== null) return this.#stoppedOutcome();
@@ -446,6 +459,7 @@ export class ContainerAttempt implements RunningAttempt {
       this.#hadLiveRestore = docker.hasLiveRestore(LIVE_RESTORE_MAX_AGE_MS).catch(() => false);
 
     await docker.exits.wait(id);
+    this.#hasWatchedExit = true;
     this.#onExit();
     await this.#drainOutput(copied);
 

@@ -15,6 +15,7 @@ import type { FileHandle } from 'node:fs/promises';
 import { listTmpfsTargets } from '../../../model/options/engine.ts';
 import { hasPermissions } from '../../../model/service.ts';
 import { CONTAINER_OPTIONS, type ContainerRun, type Mount } from '../../../model/task.ts';
+import { hasSentFolder } from '../../../model/tasks/archive.ts';
 import type { Assignment } from '../../../protocol/schemas/workers.ts';
 import { pause } from '../../../shared/clock.ts';
 import { jitter, systemRandom } from '../../../shared/random.ts';
@@ -53,6 +54,7 @@ import { NETWORK_LABEL, refuseApplicationNetwork } from './networks/networks.ts'
 import { ADDRESS_LABEL } from './networks/service-addresses.ts';
 import { applyPolicy } from './policy.ts';
 import { putFiles, putJobFiles } from './results-archive.ts';
+import { putWorkDirectory } from './sent-files.ts';
 
 /** How often a waiting attempt checks whether another container still writes to its mounts. */
 const WRITER_POLL_MS = 1000;
@@ -338,6 +340,9 @@ export class ContainerSetup {
     // dependencies. An instance of a service has neither.
     const isInstance = this.#assignment.instance !== undefined;
     if (!isInstance) await putJobFiles(docker, id, results);
+
+    const sent = hasSentFolder(this.#run) ? this.#hooks.readSent?.() : undefined;
+    if (sent !== undefined) await putWorkDirectory(docker, id, this.#run, sent, this.#signal);
   }
 
   async #putServiceFiles(id: string): Promise<void> {

@@ -2,6 +2,7 @@
 import { cpus } from 'node:os';
 import { toLocalName } from '../../../model/application.ts';
 import { CONTAINER_OPTIONS, type ContainerRun, type Mount } from '../../../model/task.ts';
+import { hasSentFolder, hasSentStdin } from '../../../model/tasks/archive.ts';
 import type { Assignment } from '../../../protocol/schemas/workers.ts';
 import { oomScoreAdjFor } from '../../resources/cgroups.ts';
 import type { WriteAccess } from '../../resources/directories.ts';
@@ -9,6 +10,7 @@ import { TEMPORARY_VARIABLE } from '../executor.ts';
 import { toWorkflowVariables } from '../results.ts';
 import { toTraceVariables } from '../trace-variables.ts';
 import { LEASE_VARIABLE } from '../watchdog.ts';
+import { CONTAINER_WORK_DIRECTORY } from '../work-directory.ts';
 import type { AttemptContext } from './context.ts';
 import { ORIGINAL_IMAGE_LABEL } from './engine/containers.ts';
 import { toHostConfig } from './engine-options.ts';
@@ -84,7 +86,8 @@ export function buildCreateRequest(run: ContainerRun, options: CreateOptions): C
     ...(entrypoint == null ? {} : { Entrypoint: entrypoint }),
     ...(run.command === undefined ? {} : { Cmd: run.command }),
     Env: variables,
-    WorkingDir: run.cwd ?? '',
+    WorkingDir: hasSentFolder(run) ? CONTAINER_WORK_DIRECTORY : (run.cwd ?? ''),
+    ...(hasSentStdin(run) && { OpenStdin: true, StdinOnce: true }),
     User: run.user ?? '',
     ...(run.stopSignal == null ? {} : { StopSignal: run.stopSignal }),
     StopTimeout: getStopSeconds(assignment),

@@ -16,7 +16,7 @@ export function runBeside(
 ): RunningCommand {
   // A supervisor removes the scratch directory that it is given. Give it none, because the instance
   // still needs that directory.
-  const program = { ...instance, argv, mergeOutput: false, scratch: '' };
+  const program = { ...instance, argv, mergeOutput: false, scratch: '', stdin: undefined };
   let exitCode = 0;
   supervisor.openInput();
 

@@ -8,10 +8,11 @@
  *
  * attempt.ts then runs the program, until the last process that the program has started is gone.
  */
-import { closeSync, fchmodSync, mkdirSync, openSync } from 'node:fs';
+import { closeSync, fchmodSync, mkdirSync, openSync, renameSync } from 'node:fs';
 import { join } from 'node:path';
 import type { ExecRun } from '../../../model/task.ts';
 import { PROGRAM_OPTIONS } from '../../../model/task.ts';
+import { hasSentFolder, hasSentStdin, STDIN_ENTRY } from '../../../model/tasks/archive.ts';
 import type { Assignment } from '../../../protocol/schemas/workers.ts';
 import type { Clock } from '../../../shared/clock.ts';
 import { ENTRY_TIME, unpackFolder } from '../../../shared/folder-archive.ts';
@@ -33,7 +34,7 @@ import {
 } from '../executor.ts';
 import { isResultPurged, RESULTS_FILE, writeResults } from '../results.ts';
 import { Watchdog } from '../watchdog.ts';
-import { WORK_DIRECTORY } from '../work-directory.ts';
+import { MISSING_STDIN, WORK_DIRECTORY } from '../work-directory.ts';
 import { type AttemptPlan, ExecAttempt } from './attempt.ts';
 import type { ExecUser } from './exec-user.ts';
 import type { Isolation, Program } from './launcher.ts';
@@ -47,7 +48,6 @@ import {
   containsNul,
   readInheritedVariables,
   type Variables,
-  type WorkDirectory,
   type Workspace,
 } from './program.ts';
 import { ScratchDirectories } from './scratch.ts';
@@ -148,7 +148,7 @@ export class ExecExecutor implements Executor {
       variables,
     });
     const results = addResults(assignment, hooks, workspace, program);
-    const filled = work && this.#fill(workspace.scratch, work, hooks);
+    const filled = work || hooks.readSent ? this.#fill(workspace, hooks) : null;
     const prepared = filled === null ? results : Promise.all([results, filled]);
     return this.#launch(
       { assignment, program, settings, group, watchdog, prepared, work, filled },
@@ -186,7 +186,7 @@ export class ExecExecutor implements Executor {
     const mayHaveReferences =
       assignment.config !== undefined || assignment.secretValues !== undefined;
     const isInstance = allocated.instance !== undefined;
-    const needsWork = readSent !== undefined;
+    const needsWork = hasSentFolder(givenRun);
     let run = givenRun;
     let filesDirectory: string | null = null;
     let resultsFile: number | undefined;
@@ -207,7 +207,7 @@ export class ExecExecutor implements Executor {
             run = { ...run, env: { ...run.env, [POSITIONS_VARIABLE]: resolved.positions } };
           if (resolved.files.length > 0) filesDirectory = directory;
         },
-        { isFilledLater: needsWork },
+        { isFilledLater: needsWork || readSent !== undefined },
       );
       const work = needsWork ? { path: join(scratch, WORK_DIRECTORY), sent: new Map() } : null;
       return { scratch, work, run, filesDirectory, resultsFile };
@@ -217,13 +217,19 @@ export class ExecExecutor implements Executor {
     }
   }
 
-  /** Creates the working directory, with the files that were sent. */
-  async #fill(scratch: string, work: WorkDirectory, { readSent }: ExecutorHooks): Promise<void> {
+  /** Creates the working directory and the file for stdin, from what was sent. */
+  async #fill({ scratch, work, run }: Workspace, { readSent }: ExecutorHooks): Promise<void> {
+    const path = join(scratch, WORK_DIRECTORY);
     try {
-      mkdirSync(work.path);
-      this.#scratches.handOver(work.path);
+      mkdirSync(path);
+      this.#scratches.handOver(path);
       const options = { owner: this.#user, time: ENTRY_TIME };
-      work.sent = await unpackFolder(readSent?.() ?? [], work.path, options);
+      const sent = await unpackFolder(readSent?.() ?? [], path, options);
+      if (work !== null) work.sent = sent;
+
+      if (!hasSentStdin(run)) return;
+      if (!sent.has(STDIN_ENTRY)) throw new Error(MISSING_STDIN);
+      renameSync(join(path, STDIN_ENTRY), join(scratch, STDIN_ENTRY));
     } finally {
       this.#scratches.handOver(scratch);
     }

@@ -18,6 +18,11 @@ export interface Program {
   readonly user: ExecUser | null;
   /** See proc_pid_oom_score_adj(5). */
   readonly oomScoreAdj: number;
+  /**
+   * The absolute path of a file that the program reads, or `unreadable` for a stdin that is open only
+   * for writing, as under nohup(1). Default: an empty input.
+   */
+  readonly stdin?: string | undefined;
   /** stdout and stderr share one pipe, which keeps the exact order of writes. */
   readonly mergeOutput: boolean;
   /** With `main`, `stop` signals a process only once its parent has ended. Default: all. */
@@ -44,7 +49,7 @@ export interface ProgramExit {
 }
 
 /** The phases of a start, in their order. group: join the control groups. */
-export type StartPhase = 'fork' | 'group' | 'mount' | 'user' | 'chdir' | 'exec';
+export type StartPhase = 'fork' | 'group' | 'mount' | 'user' | 'chdir' | 'stdin' | 'exec';
 
 /**
  * Why a program did not start. The child process finds this out itself, running as the program's

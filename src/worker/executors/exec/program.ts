@@ -1,8 +1,9 @@
 /** Works out the arguments, environment and directory with which a task's program is started. */
 import { userInfo } from 'node:os';
-import { isAbsolute } from 'node:path';
+import { isAbsolute, join } from 'node:path';
 import { FIRST_UNPRIVILEGED_PORT } from '../../../model/service.ts';
 import type { ExecRun, ProgramOptions } from '../../../model/task.ts';
+import { hasSentStdin, STDIN_ENTRY } from '../../../model/tasks/archive.ts';
 import type { Assignment } from '../../../protocol/schemas/workers.ts';
 import {
   type AttemptResources,
@@ -122,12 +123,18 @@ export function buildProgram(
     scratch: workspace.scratch,
     user,
     oomScoreAdj: oomScoreAdjFor(assignment.resources?.memoryMiB ?? 0),
+    stdin: chooseStdin(workspace),
     mergeOutput: settings.mergeOutput,
     stopScope: settings.stopScope,
     groups: group?.directories ?? [],
     bindsLowPorts: allocated.instance?.ports.some(({ port }) => port < FIRST_UNPRIVILEGED_PORT),
     readOnlyPaths: allocated.volumes?.flatMap(({ path, readOnly }) => (readOnly ? path : [])),
   };
+}
+
+function chooseStdin({ run, scratch }: Workspace): Program['stdin'] {
+  if (hasSentStdin(run)) return join(scratch, STDIN_ENTRY);
+  return run.stdin === 'unreadable' ? run.stdin : undefined;
 }
 
 /** Each source of variables overrides the sources before it. */

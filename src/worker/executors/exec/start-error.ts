@@ -40,6 +40,8 @@ function diagnose(program: Program, failure: StartFailure): Diagnosis {
       return notRunnable(`its volume could not be made read-only (${code})`);
     case 'user':
       return notRunnable(`the worker could not switch to the user ${program.user?.name} (${code})`);
+    case 'stdin':
+      return notRunnable(`its stdin cannot be opened (${code})`);
     case 'chdir': {
       const problem = code === 'ENOTDIR' ? 'is not a directory' : 'cannot be used';
       return notRunnable(`the working directory ${program.cwd} ${problem} (${code})`);

@@ -1,4 +1,5 @@
 import { existsSync } from 'node:fs';
+import { shell } from '../../../model/text/shell.ts';
 import type { Program, StartFailure, StartPhase } from './launcher.ts';
 
 /**
@@ -70,7 +71,7 @@ read -r _ || exit 126
 unset OLDPWD
 shift
 check_program "$1"
-exec "$@" </dev/null 2>&4`;
+exec "$@" 2>&4`;
 
 /**
  * bash is preferred, because dash drops variables with dots in their names, and cannot close
@@ -81,7 +82,7 @@ const findShell = (): string[] =>
 
 /** The command that closes the descriptors `masked`, and then becomes the program. */
 export function toStartCommand(
-  { cwd, argv, hasChannel }: Program,
+  { cwd, argv, hasChannel, stdin = '/dev/null' }: Program,
   masked: readonly number[],
 ): string[] {
   // The subshell tries first, because a shell that cannot close the descriptor exits.
@@ -91,7 +92,8 @@ export function toStartCommand(
   const directory = isRelative ? `./${cwd}` : (cwd ?? '');
   // These redirections continue the script's last line. The program gets its channel as 3 and 4.
   const channel = hasChannel ? ' 3<&5 4>&6 5<&- 6>&-' : ' 3>&- 4>&-';
-  return [...findShell(), '-c', close + SCRIPT + channel, 'sh', directory, ...argv];
+  const input = stdin === 'unreadable' ? ' 0>/dev/null' : shell` <${stdin}`;
+  return [...findShell(), '-c', close + SCRIPT + input + channel, 'sh', directory, ...argv];
 }
 
 /** Reads what the script has written to descriptor 3. */

@@ -92,6 +92,8 @@ my $scratch_lock;
 my %output;
 # After open_input: the bytes that wait, whether more may come, and the write end of the pipe.
 my ($unwritten, $input_ended, $input);
+# In the forked child: the handle that keeps descriptor 0 open for writing.
+my $unreadable_stdin;
 my ($paused, $has_channel) = (0, 0);
 my @streams = ('stdout', 'stderr', 'channel');
 
@@ -398,6 +400,15 @@ sub mount_read_only {
   return 1;
 }
 
+# Returns success.
+sub open_stdin {
+  my ($stdin) = @_;
+  return open STDIN, '<', $stdin if $stdin ne 'unreadable';
+  # A new file gets the lowest free descriptor.
+  close STDIN;
+  return open($unreadable_stdin, '>', '/dev/null') && fileno($unreadable_stdin) == 0;
+}
+
 # Replaces this process with the program. Returns the phase that failed, with its error in $!.
 sub exec_program {
   my ($run) = @_;
@@ -410,6 +421,8 @@ sub exec_program {
   switch_user() or return 'user';
   keep_bind_capability($run->{bind_calls}) or return 'user';
   if ($run->{directory} ne '') { chdir $run->{directory} or return 'chdir' }
+  # This comes after `switch_user`, because that user could have replaced the file with a link.
+  if ($run->{stdin} ne '') { open_stdin($run->{stdin}) or return 'stdin' }
 
   my @argv = @{$run->{argv}};
   exec { $argv[0] } @argv or return 'exec';
@@ -454,6 +467,7 @@ sub parse_run {
   $run{scratch} = shift @fields;                # The scratch directory.
   $run{user} = shift @fields;                   # "UID GID GROUPS...", or empty.
   $run{oom_score_adj} = shift @fields;
+  $run{stdin} = shift @fields;                  # The path of a file, `unreadable`, or empty.
   $run{merges_stderr} = shift @fields;          # 1 if stderr goes to stdout.
   $run{stop_scope} = shift @fields;             # `all` or `main`.
   $run{bind_calls} = shift @fields;             # The numbers of prctl and capset if the program

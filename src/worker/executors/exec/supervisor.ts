@@ -332,6 +332,7 @@ function encodeProgram(program: Program): string {
     program.scratch,
     userIds.join(' '),
     program.oomScoreAdj,
+    program.stdin ?? '',
     program.mergeOutput ? 1 : 0,
     stopScope,
     bindSyscalls.join(' '),

@@ -197,6 +197,7 @@ const CASES: Partial<Record<RouteName, readonly Request[]>> = {
   getRegistration: forEachNode(() => PLAIN),
   watchAssignments: forEachNode((session) => [{ query: { session } }]),
   listResults: forEachNode(() => ATTEMPT_FIELDS.map((query) => ({ query }))),
+  readArchive: forEachNode(() => ATTEMPT_FIELDS.map((each) => ({ query: { ...each, page: 0 } }))),
   readHistory: forEachNode(() => ATTEMPT_FIELDS.map((each) => ({ query: { ...each, from: 0 } }))),
   reportNode: forEachNode((session) =>
     [{ state: 'running', progress: { fraction: 1, message: 'forged' } }, { state: 'released' }].map(

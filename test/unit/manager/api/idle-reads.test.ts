@@ -53,6 +53,13 @@ const getRequests = (
     () =>
       sim.call(manager, 'listResults', { params: { id: 'never' }, query: { task: 'a', epoch: 1 } }),
   ],
+  readArchive: [
+    () =>
+      sim.call(manager, 'readArchive', {
+        params: { id: 'never' },
+        query: { task: 'a', epoch: 1, page: 0 },
+      }),
+  ],
   readHistory: [
     () =>
       sim.call(manager, 'readHistory', {
@@ -170,6 +177,7 @@ async function assertPromptReads(
     getWorkflowGraph: 'workflowNotFound',
     listWorkflowTasks: 'workflowNotFound',
     listResults: 'nodeNotFound',
+    readArchive: 'nodeNotFound',
     readHistory: 'nodeNotFound',
     getRegistration: 'nodeNotFound',
     ...overrides,

@@ -115,6 +115,7 @@ export async function fuzz(t: Test, seed: number, rounds: number): Promise<void>
       getRegistration: { params: { ...NODE } },
       watchAssignments: { params: { ...NODE }, query: { session } },
       listResults: { params: { ...NODE }, query: { task: taskId, epoch: getEpoch() } },
+      readArchive: { params: { ...NODE }, query: { task: taskId, epoch: getEpoch(), page: 0 } },
       readHistory: { params: { ...NODE }, query: { task: taskId, epoch: getEpoch(), from: 0 } },
       takeVolumeStep: {
         params: { ...NODE },

@@ -62,6 +62,7 @@ import {
   type RefusedWrite,
   usesHistory,
 } from '../steps/writes.ts';
+import { ArchivePages } from './archives.ts';
 import { checkWorkerCluster } from './check-cluster.ts';
 import {
   describeOutage,
@@ -92,6 +93,7 @@ const workerTooOldError = (ownRelease: string): QuorateError =>
 export function workerHandlers(options: HandlersOptions) {
   const { replica, config, clock, random } = options;
   const { maxTaskBytes } = config.limits;
+  const archivePages = new ArchivePages(replica);
   const submitDeps = { replica, ids: new TaskIds(clock, random), maxTaskBytes };
   const versions = replica.members.versions.own;
 
@@ -215,6 +217,12 @@ export function workerHandlers(options: HandlersOptions) {
       );
 
       return toReportResponse(replica, outcomes, refused);
+    },
+
+    readArchive: async ({ params, query }, { caller }) => {
+      requireOwnNode(caller, params.id);
+      if (replica.leadership === null) await replica.read('worker');
+      return archivePages.read(requireAttempt(replica, params.id, query, caller), query.page);
     },
 
     readHistory: async ({ params, query }, { caller }) => {

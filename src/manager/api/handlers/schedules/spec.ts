@@ -178,7 +178,7 @@ async function toScheduledTask(
       throw nestError(['workflow'], error);
     },
   );
-  return { task: { ...spec, id: '' as TaskId }, bytes };
+  return { task: { ...spec, id: '' as TaskId, input: toTemplateInput(spec.input) }, bytes };
 }
 
 function refuseFixedTimes(workflow: NonNullable<ScheduleBody['workflow']>): void {

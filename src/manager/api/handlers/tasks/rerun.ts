@@ -16,6 +16,7 @@ import { listSecretIds } from '../../../../model/secret.ts';
 import { MANAGERS_VARIABLE } from '../../../../model/services/managers-variable.ts';
 import { getUndoState, hasUndoBegun } from '../../../../model/steps/undo.ts';
 import { FINISHED, type Run, type Task } from '../../../../model/task.ts';
+import { getArchiveSha256 } from '../../../../model/tasks/archive.ts';
 import { EXPLICIT_LOST_ATTEMPTS } from '../../../../model/tasks/attempts.ts';
 import { copyOptions, copyRunOptions } from '../../../../model/tasks/copy.ts';
 import { shell } from '../../../../model/text/shell.ts';
@@ -57,7 +58,22 @@ export async function rerunTask(
     requireNoRetry(replica, task, outdated);
   }
 
-  return submitOne(deps, toRequest(task, view, copyId), caller);
+  const request = { ...toRequest(task, view, copyId), ...copyArchive(replica, task, copyId) };
+  return submitOne(deps, request, caller);
+}
+
+/** A repeated call may find that only the copy still has the archive. */
+function copyArchive(replica: Replica, task: Task, copyId: TaskId): Pick<TaskRequest, 'archive'> {
+  const sha256 = getArchiveSha256(task);
+  if (sha256 === null) return {};
+
+  const { archives } = replica.state;
+  const payload = (archives.get(task.id) ?? archives.get(copyId))?.payload;
+  if (payload?.sha256 === sha256) return { archive: replica.readPayload(payload).data };
+  throw new QuorateError(
+    'invalidRequest',
+    `task ${task.id} cannot be rerun, because the files that were sent with it are no longer kept: submit it again`,
+  );
 }
 
 async function searchNewerTasks(replica: Replica, task: Task): Promise<OutdatedTasks> {
@@ -170,7 +186,7 @@ function requireReadableEnv(view: TaskSnapshot, caller: Caller | null): void {
   if (!isSame(redactFor(caller, view).run, view.run))
     throw new QuorateError(
       'permissionDenied',
-      `task ${view.id} has values in env that only its submitter and admins may read: rerun it with one of their tokens`,
+      `task ${view.id} has values in env, or sent files, that only its submitter and admins may read: rerun it with one of their tokens`,
     );
 }
 

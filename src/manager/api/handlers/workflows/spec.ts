@@ -13,6 +13,7 @@ import { type TaskId, taskId } from '../../../../model/ids.ts';
 import { TASK_ROWS } from '../../../../model/options/task.ts';
 import { sortedKeys } from '../../../../model/options/types.ts';
 import type { Dependency, FullSpec, ParameterValues } from '../../../../model/task.ts';
+import type { Payload } from '../../../../model/tasks/payload.ts';
 import { withOptions } from '../../../../model/tasks/spec.ts';
 import {
   dependencyId,
@@ -33,6 +34,7 @@ import {
 } from '../../../../protocol/errors.ts';
 import type { WorkflowDefinition } from '../../../../protocol/schemas/workflows.ts';
 import type { Caller } from '../../../shared/roles.ts';
+import { acceptArchive, validateArchive, withArchiveMark } from '../../../tasks/archives.ts';
 import {
   countElements,
   countOrderedWork,
@@ -68,13 +70,26 @@ export async function toWorkflowSpec(
   options: WorkflowOptions,
   caller: Caller | null,
 ): Promise<{ spec: FullSpec; bytes: number }> {
-  const builder = new WorkflowBuilder(deps, definition, options, caller);
-  for (const [index, request] of definition.tasks.entries()) {
+  const archive = parseArchive(deps, definition);
+  const tasks = definition.tasks.map((task) => withArchiveMark(task, archive));
+
+  const builder = new WorkflowBuilder(deps, { ...definition, tasks }, options, caller);
+  for (const [index, request] of tasks.entries()) {
     const task = builder.fillUniqueKey(request, index);
     if (index > 0 && index % SLICE_TASKS === 0) await deps.replica.work.resume('submit');
     builder.addMember(task, index);
   }
-  return builder.build();
+
+  const { spec, bytes } = builder.build();
+  if (archive === null) return { spec, bytes };
+  return { spec: { ...spec, input: archive }, bytes: bytes + archive.storedBytes };
+}
+
+function parseArchive({ replica }: Deps, { archive, tasks }: WorkflowDefinition): Payload | null {
+  if (archive === undefined) return null;
+  const refusal = validateArchive(replica.state, archive, tasks);
+  if (refusal !== null) throw fromProblem({ ...refusal, detail: formatFieldProblem(refusal) });
+  return acceptArchive(archive);
 }
 
 /** A member's `index` is its position in the definition. Any method may throw a QuorateError. */
@@ -194,7 +209,11 @@ class WorkflowBuilder {
       throw this.#invalid(['tasks', lastIndex, 'id'], `two tasks are named ${task.id}`);
     this.#check(validateIdLength(fullId), 'tasks', index);
 
-    const workflow = { maxDependencies: MAX_DEPENDENCIES, parameters: this.#parameters };
+    const workflow = {
+      maxDependencies: MAX_DEPENDENCIES,
+      parameters: this.#parameters,
+      hasArchive: this.#definition.archive !== undefined,
+    };
     const bytesOrRejection = validateTask(this.#deps, task, fullId, this.#caller, workflow);
     if (typeof bytesOrRejection === 'number') return bytesOrRejection;
     throw nestError(['tasks', index], fromProblem(bytesOrRejection));

@@ -1,7 +1,7 @@
 /* Sends requests to the engine's Unix socket, with a timeout and with errors of two kinds. */
 import { accessSync, constants } from 'node:fs';
-import { Agent } from 'node:http';
-import type { Readable } from 'node:stream';
+import { Agent, request } from 'node:http';
+import type { Duplex, Readable } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import { inspect, promisify } from 'node:util';
 import type Docker from 'dockerode';
@@ -52,6 +52,25 @@ export class EngineConnection {
       async (docker) => JSON.parse(await text(await openStream(docker, 'GET', `${path}?`, query))),
       timeoutMs,
     );
+  }
+
+  /** Sends a POST, after which the connection carries raw bytes. dockerode would send a body too. */
+  upgrade(path: string): Promise<Duplex> {
+    return this.request((_, signal) => {
+      const { promise, resolve, reject } = Promise.withResolvers<Duplex>();
+      const headers = { connection: 'Upgrade', upgrade: 'tcp' };
+      request({ socketPath: this.#socket, method: 'POST', path, headers, agent: false, signal })
+        .on('upgrade', (_response, socket) => resolve(socket))
+        .on('response', (response) =>
+          text(response).then(
+            (body) => reject(new DockerApiError(response.statusCode ?? 0, body)),
+            reject,
+          ),
+        )
+        .on('error', reject)
+        .end();
+      return promise;
+    });
   }
 
   /** Sends a request, and turns any failure into a DockerApiError or a DockerUnavailableError. */

@@ -1,5 +1,5 @@
 /* The calls that create, inspect, stop and remove containers, and that read their output. */
-import { addAbortSignal, type Readable } from 'node:stream';
+import { addAbortSignal, type Duplex, type Readable } from 'node:stream';
 import type { WallTime } from '../../../../model/time.ts';
 import {
   findCgroupOf,
@@ -191,6 +191,11 @@ export class ContainerCalls {
    */
   attach(id: string, signal: AbortSignal): Promise<Readable> {
     return this.#openOutput('POST', `/containers/${id}/attach`, { stream: true }, signal);
+  }
+
+  /** Opens the stdin of a container that was created with `OpenStdin`. */
+  attachInput(id: string): Promise<Duplex> {
+    return this.#engine.upgrade(`/containers/${id}/attach?stream=1&stdin=1`);
   }
 
   /**

@@ -129,6 +129,7 @@ t.test(
       getTask: { wait: 5, consistency: 'stale' },
       listTasks: { limit: 5 },
       listResults: { task: 't', epoch: 1 },
+      readArchive: { task: 't', epoch: 1, page: 0 },
       readHistory: { task: 't', epoch: 1, from: 0 },
       deleteVolumeCopy: { copy: '1' },
     };

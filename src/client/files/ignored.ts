@@ -1,0 +1,116 @@
+/**
+ * Finds out which files git ignores. In a repository, git itself is asked, because it also knows the
+ * user's own rules and the files that were added in spite of a rule. Without git or a repository, the
+ * `.gitignore` files are read here (gitignore(5)), so that a copy of a project sends no more than its
+ * clone.
+ */
+import { execFile } from 'node:child_process';
+import { existsSync } from 'node:fs';
+import { readFile } from 'node:fs/promises';
+import { dirname, join, relative, sep } from 'node:path';
+import { promisify } from 'node:util';
+
+export interface IgnoreRules {
+  isIgnored(path: string, isDirectory: boolean): boolean;
+  /** Returns the rules that apply inside a subfolder. */
+  enter(directory: string): Promise<IgnoreRules>;
+}
+
+interface Pattern {
+  readonly directory: string;
+  readonly regex: RegExp;
+  readonly isNegated: boolean;
+  readonly needsDirectory: boolean;
+}
+
+const isRepository = (directory: string): boolean => existsSync(join(directory, '.git'));
+
+/** Returns the rules inside `directory`. Outside a repository, no rule above `top` applies. */
+export async function loadIgnoreRules(directory: string, top = directory): Promise<IgnoreRules> {
+  const ignored = await askGit(directory);
+  if (ignored !== null) return fromList(ignored);
+
+  const chain = [directory];
+  for (let path = directory; !isRepository(path) && path !== dirname(path); path = dirname(path))
+    chain.unshift(dirname(path));
+  const first = isRepository(chain[0] as string) ? 0 : chain.indexOf(top);
+  return fromPatterns((await Promise.all(chain.slice(first).map(readPatterns))).flat());
+}
+
+/** Returns the ignored paths, or null if git cannot tell. */
+async function askGit(directory: string): Promise<Set<string> | null> {
+  const args = ['ls-files', '-z', '--others', '--ignored', '--exclude-standard', '--directory'];
+  const response = await promisify(execFile)('git', args, {
+    cwd: directory,
+    maxBuffer: 256 << 20,
+  }).catch(() => null);
+
+  const paths = response?.stdout.split('\0').filter(Boolean);
+  // `./` stands for the folder itself, and then git says nothing about what is inside.
+  if (paths === undefined || paths.includes('./')) return null;
+  return new Set(paths.map((path) => join(directory, path.replace(/\/$/, ''))));
+}
+
+function fromList(ignored: ReadonlySet<string>): IgnoreRules {
+  const rules: IgnoreRules = {
+    isIgnored: (path) => ignored.has(path),
+    enter: async (directory) => (isRepository(directory) ? loadIgnoreRules(directory) : rules),
+  };
+  return rules;
+}
+
+const fromPatterns = (patterns: readonly Pattern[]): IgnoreRules => ({
+  isIgnored(path, isDirectory) {
+    const last = patterns.findLast(
+      ({ directory, regex, needsDirectory }) =>
+        (isDirectory || !needsDirectory) &&
+        regex.test(relative(directory, path).replaceAll(sep, '/')),
+    );
+    return last?.isNegated === false;
+  },
+  enter: async (directory) =>
+    isRepository(directory)
+      ? loadIgnoreRules(directory)
+      : fromPatterns([...patterns, ...(await readPatterns(directory))]),
+});
+
+async function readPatterns(directory: string): Promise<Pattern[]> {
+  const file = join(directory, '.gitignore');
+  const text = existsSync(file) ? new TextDecoder().decode(await readFile(file)) : '';
+  const lines = text.split(/\r?\n/).map((line) => line.replace(/(?<!\\) +$/, ''));
+
+  return lines
+    .filter((line) => line !== '' && !line.startsWith('#'))
+    .map((line) => ({
+      directory,
+      regex: toRegex(line.replace(/^!/, '').replace(/\/$/, '')),
+      isNegated: line.startsWith('!'),
+      needsDirectory: line.endsWith('/'),
+    }));
+}
+
+/** The parts of a pattern: `**` as a whole name, an escape, a class such as `[a-z]`, or a character. */
+const TOKEN = /(?<=^|\/)\*\*(?:\/|$)|\\.|\[[!^]?\]?[^\]]*\]|./gu;
+const WILDCARDS: Readonly<Record<string, string>> = {
+  '**/': '(?:.*/)?',
+  '**': '.*',
+  '*': '[^/]*',
+  '?': '[^/]',
+};
+
+function toRegex(pattern: string): RegExp {
+  const source = pattern.replace(/^\//, '').replace(TOKEN, (token) => {
+    const isClass = token.length > 1 && token.startsWith('[');
+    if (isClass) return token.replace(/^\[!/, '[^').replace(/^(\[\^?)\](?=.)/, '$1\\]');
+    return WILDCARDS[token] ?? RegExp.escape(token.replace(/^\\(?=.)/, ''));
+  });
+
+  // A pattern without a slash matches at any depth.
+  const prefix = pattern.includes('/') ? '' : WILDCARDS['**/'];
+  try {
+    return new RegExp(`^${prefix}${source}$`, 's');
+  } catch {
+    // For git too, a pattern such as `[z-a]` matches nothing.
+    return /(?!)/;
+  }
+}

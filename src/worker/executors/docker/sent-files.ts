@@ -1,0 +1,62 @@
+/** Gives a container the files and the stdin that were sent with its task. */
+import { addAbortSignal, Readable } from 'node:stream';
+import { finished, pipeline } from 'node:stream/promises';
+import type { ContainerRun } from '../../../model/task.ts';
+import { hasSentStdin, STDIN_ENTRY } from '../../../model/tasks/archive.ts';
+import {
+  type FolderEntries,
+  type FolderEntry,
+  packFolder,
+  withParents,
+} from '../../../shared/folder-archive.ts';
+import { CONTAINER_WORK_DIRECTORY, MISSING_STDIN } from '../work-directory.ts';
+import type { DockerClient } from './client.ts';
+import { findUser } from './results-archive.ts';
+
+/** Creates the working directory in a created container, for the container's user. */
+export async function putWorkDirectory(
+  docker: DockerClient,
+  id: string,
+  run: ContainerRun,
+  sent: FolderEntries,
+  signal: AbortSignal,
+): Promise<void> {
+  const top = CONTAINER_WORK_DIRECTORY.slice(1);
+  async function* listEntries(): AsyncGenerator<FolderEntry> {
+    yield { path: top, type: 'directory' };
+    for await (const entry of withParents(sent)) {
+      const isStdin = entry.path === STDIN_ENTRY && hasSentStdin(run);
+      if (!isStdin) yield { ...entry, path: `${top}/${entry.path}` };
+    }
+  }
+
+  const archive = await packFolder(listEntries(), await findUser(docker, id));
+  // The engine's request would report a bad archive as an outage of the engine, if at all.
+  await Promise.all([finished(archive), docker.archives.extractUntil(id, archive, '/', signal)]);
+}
+
+/**
+ * Connects the sent stdin to a container that is about to start. The container sees the end of its
+ * input when the connection ends, for whatever reason.
+ */
+export async function attachStdin(
+  docker: DockerClient,
+  id: string,
+  sent: AsyncIterable<FolderEntry>,
+  signal: AbortSignal,
+): Promise<void> {
+  const content = await findStdin(sent);
+  const socket = await docker.containers.attachInput(id);
+  // The writes fail if the program exits without having read everything, which is its right.
+  pipeline(content, addAbortSignal(signal, socket).resume()).catch(() => {});
+}
+
+async function findStdin(sent: AsyncIterable<FolderEntry>): Promise<Readable> {
+  // Leaving a `for await` would close the archive before the content has been read.
+  const entries = sent[Symbol.asyncIterator]();
+  for (;;) {
+    const { done, value: entry } = await entries.next();
+    if (done) throw new Error(MISSING_STDIN);
+    if (entry.path === STDIN_ENTRY && entry.type === 'file') return Readable.from(entry.content);
+  }
+}

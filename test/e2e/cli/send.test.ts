@@ -1,0 +1,117 @@
+/** `--send` and `--stdin` on real processes. The workers' own directory has none of the files. */
+import { execFile } from 'node:child_process';
+import { createHash, randomBytes } from 'node:crypto';
+import { mkdirSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { packFiles } from '../../../src/client/index.ts';
+import { Worker } from '../../../src/worker/index.ts';
+import { CLI } from '../../support/command.ts';
+import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.ts';
+import { environmentFor, TestCluster, temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { InProcessCluster } from '../../support/manager/in-process-cluster.ts';
+
+t.setTimeout(600_000);
+
+const DATA = randomBytes(3_000_000);
+const CHECKSUM = createHash('sha256').update(DATA).digest('hex');
+/** Fails in a folder that an earlier attempt has used, or in which it cannot write. */
+const JOB = '#!/bin/sh\nset -e\nmkdir lib/once\necho >>lib/data.copy\nsha256sum lib/data\nls -A\n';
+
+/** Returns a function that runs a line of the shell in a new project. */
+function createProject(t: Test, managers: readonly string[]) {
+  const cwd = temporary(t);
+  mkdirSync(join(cwd, 'lib'));
+  writeFileSync(join(cwd, 'lib/data'), DATA);
+  writeFileSync(join(cwd, 'lib/data.copy'), '');
+  writeFileSync(join(cwd, 'job.sh'), JOB, { mode: 0o755 });
+  writeFileSync(join(cwd, '.env'), 'PASSWORD=x');
+
+  const env = { ...process.env, ...environmentFor(managers), QUORATE_CONFIG: '/dev/null' };
+  const prelude = `quorate() { '${process.execPath}' '${CLI}' "$@"; }; exec </dev/null; `;
+  const sh = (line: string) =>
+    new Promise((resolve) => {
+      execFile('sh', ['-c', prelude + line], { cwd, env }, (error, stdout, stderr) =>
+        resolve({ code: error?.code ?? 0, stdout, stderr }),
+      );
+    });
+  return { cwd, sh };
+}
+
+const LISTING = `${CHECKSUM}  lib/data\njob.sh\nlib\n`;
+
+t.test('programs', async (t) => {
+  const cluster = await TestCluster.start(t, { workers: ['w1'] });
+  const { cwd, sh } = createProject(t, cluster.local.addresses);
+
+  t.match(await sh('quorate run --send . -- ./job.sh'), {
+    code: 0,
+    stdout: LISTING,
+    stderr: /not sent.*: \.env\n/,
+  });
+  t.match(await sh('quorate run --send lib --cwd lib --stdin -- cmp data <lib/data'), { code: 0 });
+  t.match(await sh("echo hi | quorate run --stdin --cwd / -- sh -c 'cat; pwd'"), {
+    stdout: 'hi\n/\n',
+  });
+  t.match(await sh('quorate run -- gzip <job.sh'), {
+    code: 1,
+    stderr: /stdin is not sent.*Bad file descriptor.*--stdin/s,
+  });
+  t.match(await sh('seq 2 | while read n; do quorate run -q -- echo $n; done'), {
+    stdout: '1\n2\n',
+    stderr: '',
+  });
+  const eachLine = `printf 'a b\\r\\n\\nc' | quorate run --each-line - -- printenv QUORATE_ARRAY_INPUT`;
+  t.match(await sh(`${eachLine} | grep -o '[abc ]*$' | sort`), { stdout: /^ *a b\n *c\n$/ });
+
+  await t.test('files', async (t) => {
+    writeFileSync(
+      join(cwd, 'lib/flow.yaml'),
+      'send: [data]\ntasks: [{id: a, run: sha256sum data}]',
+    );
+    t.match(await sh('quorate run --file lib/flow.yaml'), { code: 0, stdout: RegExp(CHECKSUM) });
+
+    const schedule = '{every: 1h, task: {send: ., run: [./job.sh]}}';
+    writeFileSync(join(cwd, 'app.yaml'), `schedules: {hourly: ${schedule}}`);
+    t.match(await sh('quorate apply app.yaml | wc -c'), { stdout: /^ *\d{1,3}\n$/ });
+    const { id } = await cluster.client.schedules.run('hourly');
+    t.match(await cluster.client.waitFor(id), { state: 'succeeded' });
+  });
+
+  await t.test('an array continues through a killed leader', async (t) => {
+    const { client } = cluster;
+    const archive = await packFiles(['job.sh', 'lib/data'], { cwd });
+    await client.submit({ id: 'sweep', run: ['./job.sh'], array: { from: 1, to: 20 }, archive });
+    await cluster.killLeader();
+
+    t.match(await client.waitFor('sweep'), { state: 'succeeded' });
+    for (let index = 1; index <= 20; index++)
+      t.match(await client.getTask(`sweep:${index}`), { result: { output: LISTING } });
+  });
+});
+
+t.test('without a supervisor, and before the upgrade is finished', async (t) => {
+  const cluster = await InProcessCluster.open(t);
+  const managers = [cluster.addressOf(1)];
+  const options = { nodeId: 'w', dataDir: null, exec: true, isolation: 'group' } as const;
+  await cluster.closing(new Worker({ managers, ...options })).start();
+  const { sh } = createProject(t, managers);
+
+  t.match(await sh('echo hi | quorate run --stdin -- cat'), { code: 0, stdout: 'hi\n' });
+  t.match(await sh('echo hi | quorate run -- cat'), { code: 1 });
+  await cluster.lowerVersion({ number: 11, release: '0.14.0', next: null });
+  t.match(await sh('echo hi | quorate run -- cat'), { code: 0, stdout: '' });
+});
+
+t.test('containers', { skip: PrivateEngine.missing() ?? false }, async (t) => {
+  const engine = await PrivateEngine.start();
+  t.teardown(() => engine.close());
+  const workerArgs = ['--docker-host', engine.socket, '--allow-user', '1234'];
+  const cluster = await TestCluster.start(t, { managers: 1, workers: ['w1'], workerArgs });
+  const { sh } = createProject(t, cluster.local.addresses);
+  const run = `quorate run --image ${IMAGE} --network none --user 1234`;
+
+  t.match(await sh(`${run} --send . --stdin -- ./job.sh <lib/data`), { code: 0, stdout: LISTING });
+  t.match(await sh(`${run} --stdin -- sha256sum <lib/data`), { stdout: `${CHECKSUM}  -\n` });
+  t.match(await sh(`echo hi | ${run} -- cat`), { stderr: /stdin is not sent/ });
+});

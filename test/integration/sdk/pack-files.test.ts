@@ -1,0 +1,105 @@
+/** The SDK and the Python client follow the same rules, so each case runs on both. */
+import { execFileSync, spawnSync } from 'node:child_process';
+import { randomBytes } from 'node:crypto';
+import { mkdirSync, symlinkSync, utimesSync, writeFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { createGunzip } from 'node:zlib';
+import { packFiles } from '../../../src/client/index.ts';
+import { readFolder } from '../../../src/shared/folder-archive.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
+import t, { type Test } from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
+import { NEEDS_PYTHON, PYTHON } from '../../support/python.ts';
+
+type Pack = (cwd: string, ...paths: string[]) => Promise<{ archive: string; leftOut: string[] }>;
+
+const inNode: Pack = async (cwd, ...paths) => {
+  const leftOut: string[] = [];
+  const archive = await packFiles(paths, { cwd, onLeftOut: (all) => leftOut.push(...all) });
+  return { archive, leftOut };
+};
+
+const SCRIPT = `import json, sys
+from quorate.client import pack_files
+left_out = []
+print(json.dumps({"archive": pack_files(*sys.argv[1:], on_left_out=left_out.extend), "leftOut": left_out}))`;
+
+const inPython: Pack = async (cwd, ...paths) => {
+  const env = { ...process.env, PYTHONPATH: join(packageRoot(), 'python') };
+  const { stdout, stderr } = spawnSync(PYTHON, ['-c', SCRIPT, ...paths], { cwd, env });
+  if (stdout.length === 0) throw new Error(String(stderr));
+  return JSON.parse(String(stdout));
+};
+
+function createFolder(t: Test, files: Record<string, string | Buffer>): string {
+  const root = temporary(t);
+  for (const [path, content] of Object.entries(files)) {
+    mkdirSync(dirname(join(root, path)), { recursive: true });
+    writeFileSync(join(root, path), content);
+  }
+  return root;
+}
+
+async function listFiles({ archive }: { archive: string }): Promise<string[]> {
+  const entries = await Array.fromAsync(readFolder(createGunzip().end(archive, 'base64')));
+  return entries.filter(({ type }) => type !== 'directory').map(({ path }) => path);
+}
+
+const RULES = '# a\n*.log\n!keep.log\n/top\nbuild/\ndocs/**/*.pdf\n*.py[co] \n\\#x\ndata\n[z-a]\n';
+const SENT = ['.gitignore', 'keep.log', 'lib/.gitignore', 'lib/build', 'lib/top', 'main.py', 'own'];
+const IGNORED = [
+  '#x',
+  'a.log',
+  'docs/a/b/c.pdf',
+  'docs/d.pdf',
+  'lib/b.log',
+  'lib/own',
+  'm.pyc',
+  'top',
+];
+const OTHERS = ['build/a', 'data/big', '.env', 'lib/.env.local', 'prod.env', 'old/.quorate-output'];
+
+for (const [name, pack, options] of [
+  ['Node.js', inNode, {}],
+  ['Python', inPython, NEEDS_PYTHON],
+] as const) {
+  t.test(`${name} leaves out the same with and without a repository`, options, async (t) => {
+    const empty = Object.fromEntries([...SENT, ...IGNORED, ...OTHERS].map((path) => [path, '']));
+    const root = createFolder(t, { ...empty, '.gitignore': RULES, 'lib/.gitignore': 'own' });
+
+    for (const hasRepository of [false, true]) {
+      if (hasRepository) execFileSync('git', ['init', '-q'], { cwd: root });
+      const whole = await pack(root, '.');
+      t.same(await listFiles(whole), SENT);
+      for (const path of ['.env', 'old', 'data']) t.ok(whole.leftOut.includes(path), path);
+
+      const named = await listFiles(await pack(root, 'lib', 'data', '.env', 'a.log'));
+      t.same(named, ['.env', 'a.log', 'data/big', 'lib/.gitignore', 'lib/build', 'lib/top']);
+    }
+
+    execFileSync('git', ['add', '--force', 'a.log'], { cwd: root });
+    t.ok((await listFiles(await pack(root, '.'))).includes('a.log'), 'git tracks it');
+  });
+
+  t.test(`${name} packs equal files into an equal archive`, options, async (t) => {
+    const files = { a: 'a', 'b/c': randomBytes(100_000) };
+    const [first, second] = [createFolder(t, files), createFolder(t, files)];
+    utimesSync(join(second, 'a'), 5, 5);
+    t.ok((await pack(first, '.')).archive === (await pack(first, second)).archive);
+  });
+
+  t.test(`${name} refuses what cannot be sent`, options, async (t) => {
+    const other = createFolder(t, { a: '' });
+    const root = createFolder(t, { a: '', 'only/.env': '' });
+    symlinkSync(other, join(root, 'link'));
+    await t.rejects(pack(root, '.'), { message: /link is a link to .* Name it too/ });
+    t.same(await listFiles(await pack(root, '.', 'link')), ['a', 'link/a']);
+
+    await t.rejects(pack(root, 'a', other), { message: /would become a/ });
+    await t.rejects(pack(root, 'missing'), { message: /missing/ });
+    await t.rejects(pack(join(root, 'only'), '.'), { message: /left out/ });
+
+    const large = createFolder(t, { 'data/x': randomBytes(8 << 20), 'src/y': 'y' });
+    await t.rejects(pack(large, '.'), { message: /when packed\. The largest are data\/ \(8/ });
+  });
+}

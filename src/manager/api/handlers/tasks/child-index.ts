@@ -85,25 +85,29 @@ export class ChildIndex {
     return (this.#lastIndexes.get(workflowId) ?? -1) + 1;
   }
 
-  /** The workflows from this period whose line of owners ends at a gone one, oldest first. */
-  listUntraced(fromRevision: number, untilAt: ClusterTime): TaskId[] {
+  /** The workflows from between these two moments whose line of owners ends at a gone one, oldest first. */
+  listUntraced(afterRevision: number, untilAt: ClusterTime): TaskId[] {
     const known = new Map<TaskId, boolean>();
-    const isInPeriod = ({ revision, at }: Submission) => revision >= fromRevision && at <= untilAt;
+    const isInPeriod = ({ revision, at }: Submission) => revision > afterRevision && at <= untilAt;
     return this.#cutShort
       .entries()
-      .filter(([id, submitted]) => isInPeriod(submitted) && this.#isUntraced(id, known))
+      .filter(
+        ([id, submitted]) => isInPeriod(submitted) && this.#isUntraced(id, afterRevision, known),
+      )
       .toArray()
       .sort(([, a], [, b]) => a.revision - b.revision)
       .map(([id]) => id);
   }
 
   /** `known` collects the answers, because the workflows of a deep family share their line. */
-  #isUntraced(workflowId: TaskId, known: Map<TaskId, boolean>): boolean {
+  #isUntraced(workflowId: TaskId, afterRevision: number, known: Map<TaskId, boolean>): boolean {
     const line = new Set<TaskId>();
     let id: TaskId | null = workflowId;
     while (id !== null && !known.has(id) && !line.has(id) && this.#owners.has(id)) {
       line.add(id);
-      id = findWorkflowId(this.#owners.get(id) as TaskId);
+      // A workflow that is no younger than the deleted task cannot descend from that task.
+      const isOlder: boolean = (this.#cutShort.get(id)?.revision ?? Infinity) <= afterRevision;
+      id = isOlder ? null : findWorkflowId(this.#owners.get(id) as TaskId);
     }
 
     // A workflow that exists and has no owner is an ordinary workflow, and so the top of its family.

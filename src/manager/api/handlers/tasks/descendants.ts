@@ -94,8 +94,8 @@ export class DescendantSearch {
     if (this.#index === null) return null;
 
     const { state, finished: lookup } = this.#replica;
-    const fromRevision = this.#root.submitted.revision;
-    for (const workflowId of this.#index.listUntraced(fromRevision, this.#lastFinishedAt)) {
+    const { revision } = this.#root.submitted;
+    for (const workflowId of this.#index.listUntraced(revision, this.#lastFinishedAt)) {
       await this.#spend(UNITS_PER_RECORD);
       for (let index = 0; index < this.#index.countChildren(workflowId); index++) {
         const child = findFinished(state.finished, taskId(`${workflowId}:${index}`), lookup);

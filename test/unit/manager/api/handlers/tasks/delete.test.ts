@@ -329,3 +329,23 @@ t.test(
     }
   },
 );
+
+t.test('the delete of a deep child does not suspect the children of its sibling', async (t) => {
+  const { sim, call, append, report, find, getStatus } = await openStory({}, { slots: 16 });
+  const line = ['root', ...times(9, (index) => `w${index}:0`)];
+  await call('submitTask', { body: { id: 'root', run } });
+  for (const [index, id] of line.slice(0, -1).entries())
+    await append(id, children(id, `w${index}`));
+  await append('w8:0', startChildren('w8:0', 'last', job(':0'), job(':1')));
+  for (const index of [0, 1]) await append(`last:${index}`, children(`last:${index}`, `k${index}`));
+  for (const id of ['k0:0', 'k1:0', 'last:0', 'last:1', ...line.toReversed()])
+    await report(id, 'succeeded');
+
+  // The workflow of its own children expires, and so does the whole line above it.
+  const above = times(2 * line.length, (index) => getStatus('last').finishedSeq + index);
+  const seqs = [getStatus('k0').finishedSeq, ...above];
+  await sim.wait(sim.leader.replica.propose([{ type: 'purge', upTo: 0, seqs }], 0));
+
+  t.match(await call('deleteTask', { params: { id: 'last:0' } }), { descendants: 1 });
+  t.ok(find('k1:0'));
+});

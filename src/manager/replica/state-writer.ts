@@ -47,6 +47,11 @@ const MAX_LONE_WRITE_BYTES = 1 << 20;
  */
 const MAX_FINISHED_BYTES = 1.5 * (1 << 20);
 /**
+ * The limit for new or retried tasks with long arguments. Without it, the retry of an array of 2,000
+ * such tasks would become one write of 160 MB, for which the log would have to wait.
+ */
+const MAX_LARGE_TASK_BYTES = 16 << 20;
+/**
  * To encode a changed pack, a write must read back the texts that were dropped from memory. A write
  * is due when those texts exceed this size.
  */
@@ -256,6 +261,7 @@ export class StateWriter {
       state.payloads.dirtyCount > MAX_UNWRITTEN_RECORDS * factor;
     const hasManyTasks =
       state.finished.addedBytes > MAX_FINISHED_BYTES * factor ||
+      state.tasks.addedLargeBytes > MAX_LARGE_TASK_BYTES * factor ||
       unfinished + finished > MAX_DIRTY * factor;
     const isBacklogGrowing = unfinished > MAX_BACKLOG * factor && finished * 2 < unfinished;
     const isLargeLoneWrite =

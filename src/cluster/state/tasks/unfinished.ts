@@ -37,7 +37,7 @@ import {
   splitKey,
 } from '../../codec/records.ts';
 import type { TaskEntry } from '../entries.ts';
-import { droppableBytes } from '../sizes.ts';
+import { droppableBytes, specBytes } from '../sizes.ts';
 import { hashString, SHARDS, shardIndex } from '../util/id-hash.ts';
 import type { RecordLookup } from './finished.ts';
 import { hasTexts, TextStore } from './inputs-on-disk.ts';
@@ -64,6 +64,8 @@ export class TaskStore {
    * packs of finished tasks.
    */
   dirtyTextBytes = 0;
+  /** The size of the tasks that have got a pack of their own since the last `takeDirty`. */
+  addedLargeBytes = 0;
   /** Drops the tasks' *texts* (input, labels and headers) from memory, and reads them back. */
   readonly texts: TextStore;
   /** Entries that a request may still read after their tasks have finished (`releaseStatuses`). */
@@ -134,6 +136,7 @@ export class TaskStore {
     this.markDirty(task);
     this.#insert(task, 'new');
     this.dirtyCount++;
+    if (packOf(task) < 0) this.addedLargeBytes += specBytes(task);
   }
 
   /** Adds a task from the record with this key. */
@@ -253,6 +256,7 @@ export class TaskStore {
     this.#encoded = new Map();
     this.dirtyCount = 0;
     this.dirtyTextBytes = 0;
+    this.addedLargeBytes = 0;
     return changes;
   }
 

@@ -13,7 +13,8 @@ import { plainConfiguration } from '../../../../raft/membership.ts';
 import { createState } from '../../../../src/cluster/state/state.ts';
 import { addFinished } from '../../../../src/cluster/state/tasks/finished.ts';
 import { StateWriter } from '../../../../src/manager/replica/state-writer.ts';
-import { Cluster } from '../../../support/cluster/replicas.ts';
+import { Cluster, Replica } from '../../../support/cluster/replicas.ts';
+import { add, array } from '../../../support/cluster/story.ts';
 import t from '../../../support/exact-tap.ts';
 import { VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
 import { ManualClock } from '../../../support/manual-clock.ts';
@@ -255,4 +256,23 @@ t.test("a reader does not wait for a new leader's noop, which causes no write", 
 
   t.equal(await waitsAfter(1, 'noop'), false);
   t.equal(await waitsAfter(2, 'command'), true);
+});
+
+t.test('many tasks with long arguments are written before the interval has passed', async (t) => {
+  const configuration = plainConfiguration([serverId(1), serverId(2), serverId(3)]);
+  const applied = { index: logIndex(0), term: term(0), configuration };
+  const writer = new StateWriter(new ManualClock(), seededRandom(1), FLUSH_INTERVAL_MS, 0, applied);
+  const replica = new Replica();
+  const run = { type: 'exec', argv: ['x'.repeat(100_000)] } as const;
+
+  const isDueAfter = (id: string, length: number): boolean => {
+    replica.applyUnchecked({ at: 1, commands: [add(array(id, length, { run }))] });
+    while (replica.state.graph.dueAt <= 1) replica.applyUnchecked({ at: 1, commands: [] });
+    writer.applied({ index: logIndex(1), term: term(1), kind: 'command', data: new Uint8Array() });
+    return writer.take(replica.state, logIndex(1), term(1)) !== null;
+  };
+  t.same(
+    [isDueAfter('few', 20), isDueAfter('many', 160), isDueAfter('more', 20)],
+    [false, true, false],
+  );
 });

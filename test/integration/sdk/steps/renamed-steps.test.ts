@@ -70,6 +70,7 @@ const CHANGES: [before: string, after: string, effects: string | null][] = [
   ['a b wait', 'a zzz y wait', null],
   ['a b c wait', 'b a y wait', null],
   ['a b wait', 'a +x wait c', 'a b x c'],
+  ['a zzz b wait', 'a x zzz b wait', 'a b x'],
   ['a b fail', 'a c', null],
   ['a b fail', 'a +c d', 'a b c d'],
 ];
@@ -93,8 +94,21 @@ t.test('a name with the time does not charge twice', async (t) => {
   t.same([await outcomeAfter('1m'), log], ['pending', ['charge']]);
 });
 
+t.test('a step has run alone although a wait has ended meanwhile', async (t) => {
+  const { cluster, log, submit, outcomeAfter } = await start(t);
+  let name = 'charge';
+  await submit(async (_, { step, sleep }) => {
+    const charge = () => cluster.sleep('2s').then(() => log.push(name));
+    await Promise.all([sleep('pace', '1s'), step(name, charge)]);
+    await sleep('rest', '1m');
+  });
+  await outcomeAfter('10s');
+  name = 'pay';
+  t.same([await outcomeAfter('5m'), log], ['pending', ['charge']]);
+});
+
 t.test('a cancel ends the task, without a step or a catch that misses its work', async (t) => {
-  for (const after of ['pay wait', '+check pay wait']) {
+  for (const after of ['pay wait', 'zzz pay wait']) {
     const { client, log, change, listAlerts, outcomeAfter } = await startOrder(t, 'charge wait');
     change(after);
     await client.signal('main', 'go');
@@ -102,10 +116,7 @@ t.test('a cancel ends the task, without a step or a catch that misses its work',
 
     await client.cancel('main');
     t.same([await outcomeAfter('5s'), await listAlerts()], ['cancelled', []]);
-    t.same(
-      log.filter((name) => name !== 'check'),
-      ['charge'],
-    );
+    t.same(log, ['charge']);
     t.match((await client.getTask('main')).result?.error, containing("finished step 'charge'"));
 
     change('charge wait');

@@ -107,3 +107,17 @@ t.test('a task that began before the rule keeps its strings', async (t) => {
 
   t.same(await outcomeAfter('1m'), ['string']);
 });
+
+t.test('a result has no marks until the upgrade is finished', async (t) => {
+  const { client, cluster, outcomeAfter } = await startWith(t, async ({ results }) =>
+    (await results()).map(({ value }) => typeof value),
+  );
+  const { resultDates } = RULES;
+  Object.assign(RULES, { resultDates: Number.POSITIVE_INFINITY });
+  await client.submit('pick', 0, { id: 'coupon' });
+  await cluster.advance('1s');
+  Object.assign(RULES, { resultDates });
+
+  await client.submit('main', null, { id: 'main', dependsOn: ['coupon'] });
+  t.same(await outcomeAfter('1m'), ['string']);
+});

@@ -97,8 +97,14 @@ export class RenamedSteps {
   }
 
   #checkPlace(call: Call): void {
-    const finished = this.#findNext();
-    if (finished === undefined || call.isAdded || !ranAlone(finished)) return;
+    const next = this.#findNext();
+    if (next === undefined || call.isAdded) return;
+
+    // A wait can end while a step runs. A step that was called after that end has a later `begin`.
+    const finished = this.#ahead.findLast((each) => each.kind === 'step');
+    if (finished === undefined || !ranAlone(finished)) return;
+    if (finished !== next && finished.begun > next.outcome.index) return;
+
     // If an added step has replaced the task's last work, the task is past its history.
     if (this.#followsInsertion && !this.#hasLaterWork(finished)) return;
     this.#suspects.push({ call, finished });
@@ -127,8 +133,8 @@ export class RenamedSteps {
   }
 }
 
-const ranAlone = ({ kind, isParallel, outcome }: Finished): boolean =>
-  kind === 'step' && !isParallel && outcome.entry.kind !== 'end';
+const ranAlone = ({ isParallel, outcome }: Finished): boolean =>
+  !isParallel && outcome.entry.kind !== 'end';
 
 export function toMismatchError({ call, finished }: Mismatch): Error {
   const [newName, oldName] = [call, finished].map(({ name }) =>

@@ -125,6 +125,8 @@ export interface StoredCall {
   /** The index and the `seen` of the call's first entry. */
   readonly index: number;
   readonly seen: number;
+  /** The greatest `seen` of the `begin` entries before that entry, or -1. */
+  readonly begun: number;
   /** Whether the step's outcome has the mark IS_PARALLEL. */
   isParallel?: boolean;
   /** The tries of a step that have counted. */
@@ -504,6 +506,7 @@ export class Replay {
       nonCancellable,
       index,
       seen,
+      begun: this.#begun,
       tries: 0,
       isInBackoff: false,
       outcome: null,

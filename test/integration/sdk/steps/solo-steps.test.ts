@@ -114,6 +114,20 @@ t.test('it keeps its turn after a lost worker', async (t) => {
   t.same(log, ['ship', 'ship', 'mail']);
 });
 
+t.test('it does not hold up the undos if it has never ended', async (t) => {
+  const { log, submit, call, solo, stateAfter } = await start(t);
+  await submit((_, context) =>
+    Promise.all([
+      solo(context, 'ship', failOnce, IN_AN_HOUR),
+      context.sleep('pause', '1s').then(() => call(context, 'mail')),
+      context.sleep('patience', '1m').then(refuse),
+    ]),
+  );
+
+  t.same(await stateAfter('5m'), ['failed', 'done']);
+  t.same(log, ['ship', 'mail', '-ship', '-mail']);
+});
+
 for (const ending of ['declined', 'cancelled'])
   t.test(`it waits for a step that a busy limiter hides from a replay (${ending})`, async (t) => {
     const { cluster, client, log, submit, call, solo, stateAfter } = await start(t, {

@@ -85,7 +85,9 @@ export class Solos {
 
   /** The handler has called a step or wait, which is now open. */
   onCall(call: Call): void {
-    if (!call.runsAlone || this.#replay.calls.get(call.key)?.outcome) return;
+    // A run that undoes its task starts none of the handler's steps.
+    if (!call.runsAlone || this.#replay.isUndoRun) return;
+    if (this.#replay.calls.get(call.key)?.outcome) return;
 
     if (this.#current === null && this.#replay.irreversibleStarts.has(call.name))
       this.#current = call;

@@ -105,6 +105,7 @@ export const listParts: ListParts = (size) => [
           ...REPLICATION,
           'src/worker/executors/handler/steps',
           'test/simulation/steps/sagas.ts',
+          'test/simulation/steps/saga-effects.ts',
         ],
         command: runProgram('simulation/steps/sagas-main'),
         seeds: '1..1000',

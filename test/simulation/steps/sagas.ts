@@ -1,7 +1,8 @@
 /*
  * Plays random trees of sagas on real managers and real workers (support/probation/fleet.ts). A
  * broken release is rolled out, workers crash, leaders fail over, deadlines pass, the shop has
- * outages, and an operator cancels and retries tasks. `Ledger` is the outside world, and checks the promise of `undo`.
+ * outages, and an operator cancels and retries tasks, in bulk and by id. `Ledger` compares the outside
+ * world with what each task says about itself, and saga-effects.ts judges the effects alone.
  */
 
 import pLimit from 'p-limit';
@@ -10,9 +11,12 @@ import type { TaskView } from '../../../src/protocol/schemas/tasks.ts';
 import { NonRetryableError } from '../../../src/worker/executors/errors.ts';
 import { Fleet } from '../../support/probation/fleet.ts';
 import { SimRandom } from '../../support/simulated/random.ts';
+import { EffectChecker } from './saga-effects.ts';
 
 const ROOTS = 2;
 const ACTIONS = 5;
+const LATE_RETRIES = 2;
+const FIRST_CARD = '.visa';
 
 /** The handler `saga` runs its stages one after another, and the parts of a stage in parallel. */
 interface Plan {
@@ -24,12 +28,17 @@ interface Plan {
   readonly hasNoSteps?: boolean;
 }
 
+/**
+ * - irreversible, ship: The `undo` of the first reverses its effect. That of the second can only
+ *   throw if the parcel has left.
+ * - cards: An irreversible charge that often fails after its effect, and a second card in a `catch`.
+ * - branch: A step without an effect, which leads to a charge.
+ */
+type StepType =
+  'step' | 'limited' | 'caught' | 'nonCancellable' | 'irreversible' | 'ship' | 'cards' | 'branch';
+
 type Part =
-  | {
-      readonly type: 'step' | 'limited' | 'caught' | 'nonCancellable' | 'irreversible';
-      readonly ms: number;
-    }
-  | { readonly type: 'sleep'; readonly ms: number }
+  | { readonly type: StepType | 'sleep'; readonly ms: number }
   | { readonly type: 'children'; readonly plans: readonly Plan[] };
 
 interface Input {
@@ -46,6 +55,9 @@ function drawPlan(random: SimRandom, depth: number): Plan {
       caught: 1,
       nonCancellable: 1,
       irreversible: 1,
+      ship: 2,
+      cards: 1,
+      branch: 2,
       sleep: 2,
       children: depth,
     };
@@ -107,6 +119,7 @@ class Account {
 class Ledger {
   readonly violations: string[] = [];
   readonly accounts = new Map<string, Account>();
+  readonly effects = new EffectChecker();
 
   of(taskId: string): Account {
     const account = this.accounts.get(taskId) ?? new Account();
@@ -121,13 +134,18 @@ class Ledger {
   onEffect(taskId: string, name: string): void {
     const account = this.of(taskId);
     account.effects.add(name);
-    for (const id of [taskId, ...account.ancestors])
+    for (const id of [taskId, ...(this.isForcedOn(taskId) ? [] : account.ancestors)])
       this.expect(!this.of(id).isUndoing, taskId, `${name} ran after the undoing of ${id} began`);
+  }
+
+  isForcedOn(taskId: string): boolean {
+    return this.effects.isForcedOn([...this.of(taskId).ancestors, taskId]);
   }
 
   onUndoBegun(taskId: string, name: string): void {
     const account = this.of(taskId);
-    account.isUndoing = true;
+    // A first card is also refunded before the second is charged.
+    account.isUndoing ||= !name.endsWith(FIRST_CARD);
     this.expect(account.running.size === 0, taskId, `${name} is undone beside other work`);
     this.expect(!account.kept.has(name), taskId, `${name} is undone despite an irreversible step`);
 
@@ -163,6 +181,21 @@ class Ledger {
     if (state !== 'succeeded')
       this.expect(!parent?.succeededChildren.has(id), id, 'its parent took it for a success');
   }
+}
+
+/** Where a part of a plan runs. `charges` has the plain charges of its stage. */
+interface Place {
+  readonly release: string;
+  readonly name: string;
+  readonly charges: readonly string[];
+  readonly context: HandlerContext;
+}
+
+/** What a step and its `undo` do to the shop. */
+interface Deed {
+  readonly irreversible?: boolean;
+  make(): void;
+  reverse(): void;
 }
 
 /** The systems that the sagas call, and the code of the releases. */
@@ -242,8 +275,13 @@ class Shop {
         for (let stage = 0; stage <= plan.stages.length; stage++) {
           if (release === 'v2' && stage === plan.bugAt) await this.#runBug(context);
           const parts = plan.stages[stage] ?? [];
+          const charges = parts.flatMap(({ type }, index) =>
+            type === 'step' || type === 'branch' ? `${stage}.${index}` : [],
+          );
           await Promise.all(
-            parts.map((part, index) => this.#runPart(release, `${stage}.${index}`, part, context)),
+            parts.map((part, index) =>
+              this.#runPart({ release, name: `${stage}.${index}`, charges, context }, part),
+            ),
           );
         }
       } catch (error) {
@@ -260,53 +298,131 @@ class Shop {
     await Promise.all([step('twice', () => {}), step('twice', () => {})]);
   }
 
-  async #runPart(release: string, name: string, part: Part, context: HandlerContext) {
-    const { ledger } = this;
-    const { taskId } = context;
-    const account = ledger.of(taskId);
-    const undo = async (): Promise<void> => {
-      ledger.onUndoBegun(taskId, name);
-      await this.#call(release, account, 100, () => account.undone.add(name));
+  async #runPart(place: Place, part: Part): Promise<unknown> {
+    const { release, name, context } = place;
+    if (part.type === 'children') return this.#runChildren(place, part.plans);
+
+    const { effects } = this.ledger;
+    const charge: Deed = {
+      make: () => effects.onCharge(context.taskId, name),
+      reverse: () => effects.onRefund(context.taskId, name),
     };
+    const run = () => this.#runStep(place, part.ms, charge);
 
-    if (part.type === 'sleep') return context.sleep(name, 4 * part.ms);
-    if (part.type === 'children') {
-      const ancestors = [...account.ancestors, taskId];
-      const children = part.plans.map((plan) => ({
-        name: 'saga',
-        input: { plan, ancestors, startedBy: name },
-      }));
-      const undoChildren = (started: StartedChild[]) => {
-        for (const { id, value } of started) {
-          account.reversedChildren.add(id);
-          if (value === undefined) continue;
-          ledger.expect(value === id, taskId, `its undo got ${value} for ${id}`);
-          account.succeededChildren.add(id);
-        }
-        return undo();
-      };
-      return context.runChildren(name, children, { undo: undoChildren });
+    switch (part.type) {
+      case 'sleep':
+        return context.sleep(name, 4 * part.ms);
+      case 'step':
+        return run();
+      case 'limited':
+        return this.#getProcess(release).limit(run);
+      case 'nonCancellable':
+        return context.nonCancellable(run);
+      case 'caught':
+        return run().catch(() => {});
+      case 'branch':
+        return context.step(`${name}.tax`, () => this.fleet.sleep(part.ms)).then(run);
+      case 'irreversible':
+        return this.#runStep(place, part.ms, { ...charge, irreversible: true });
+      case 'ship':
+        return this.#ship(place, part.ms);
+      case 'cards':
+        return this.#pay(place, part.ms, FIRST_CARD).catch(() =>
+          this.#pay(place, part.ms, '.amex'),
+        );
     }
+  }
 
-    const irreversible = part.type === 'irreversible';
+  #ship(place: Place, ms: number): Promise<void> {
+    const { name, charges, context } = place;
+    const { taskId } = context;
+    const { effects } = this.ledger;
+    const lineage = [...this.ledger.of(taskId).ancestors, taskId];
+
+    return this.#runStep(place, ms, {
+      irreversible: true,
+      make: () => effects.onShipment(lineage, name, charges),
+      reverse: () => {
+        if (this.isRepaired) effects.onRecall(taskId, name);
+        if (effects.hasLeft(taskId, name)) throw new NonRetryableError('the parcel has left');
+      },
+    });
+  }
+
+  #pay(place: Place, ms: number, card: string): Promise<void> {
+    const { name: bill, context } = place;
+    const { effects } = this.ledger;
+
+    return this.#runStep({ ...place, name: bill + card }, ms, {
+      irreversible: true,
+      make: () => {
+        effects.onCardCharge(context.taskId, bill, card);
+        if (card === FIRST_CARD && this.#random.chance(0.6)) throw new NonRetryableError('timeout');
+      },
+      reverse: () => effects.onCardRefund(context.taskId, bill, card),
+    });
+  }
+
+  async #runStep(place: Place, ms: number, deed: Deed): Promise<void> {
+    const { release, name, context } = place;
+    const { taskId } = context;
+    const { ledger } = this;
+    const account = ledger.of(taskId);
+    const { irreversible = false } = deed;
+
     const body = async () => {
-      await this.#call(release, account, part.ms, () => ledger.onEffect(taskId, name));
-      if (irreversible) account.onShipped(name);
+      const isAlone = account.running.size === 0;
+      ledger.expect(isAlone || !irreversible, taskId, `${name} begins beside other work`);
+      await this.#call(release, account, ms, () => {
+        ledger.onEffect(taskId, name);
+        deed.make();
+      });
+      if (irreversible) {
+        account.onShipped(name);
+        ledger.effects.onPointOfNoReturn(taskId);
+      }
       return name;
     };
-    const undoStep = (value: string | undefined) => {
+    const undo = (value: string | undefined) => {
       const isRight = value === name || (value === undefined && !account.received.has(name));
       ledger.expect(isRight, taskId, `the undo of ${name} got ${value}`);
-      return undo();
-    };
-    const run = async () => {
-      await context.step(name, body, { undo: undoStep, irreversible });
-      account.onReceived(name);
+      return this.#undo(place, deed.reverse);
     };
 
-    if (part.type === 'limited') return this.#getProcess(release).limit(run);
-    if (part.type === 'nonCancellable') return context.nonCancellable(run);
-    return part.type === 'caught' ? run().catch(() => {}) : run();
+    await context.step(name, body, { undo, irreversible });
+    account.onReceived(name);
+  }
+
+  #runChildren(place: Place, plans: readonly Plan[]): Promise<unknown> {
+    const { name, context } = place;
+    const { taskId } = context;
+    const { ledger } = this;
+    const account = ledger.of(taskId);
+
+    const ancestors = [...account.ancestors, taskId];
+    const children = plans.map((plan) => ({
+      name: 'saga',
+      input: { plan, ancestors, startedBy: name },
+    }));
+    const undo = (started: StartedChild[]) => {
+      for (const { id, value } of started) {
+        account.reversedChildren.add(id);
+        if (value === undefined) continue;
+        ledger.expect(value === id, taskId, `its undo got ${value} for ${id}`);
+        account.succeededChildren.add(id);
+      }
+      return this.#undo(place, () => ledger.effects.onRefund(taskId, name));
+    };
+    return context.runChildren(name, children, { undo });
+  }
+
+  async #undo({ release, name, context: { taskId } }: Place, reverse: () => void): Promise<void> {
+    const account = this.ledger.of(taskId);
+    this.ledger.onUndoBegun(taskId, name);
+    await this.#call(release, account, 100, () => {
+      reverse();
+      account.undone.add(name);
+    });
   }
 }
 
@@ -344,9 +460,27 @@ class Operator {
     return tasks;
   }
 
-  cancel(id: string) {
-    const request = { params: { id }, body: {} };
-    return this.#shop.fleet.cluster.call('cancelTask', request).catch(ignoreRefusal);
+  /** Only an operator who has seen the alert asks for an outstanding undoing to begin. */
+  async cancel(id: string): Promise<void> {
+    const { fleet, ledger } = this.#shop;
+    const hasSeenAlert = (await fleet.getTask(id)).undo === 'outstanding';
+    ledger.effects.of(id).isRefundWanted ||= hasSeenAlert;
+
+    const request = { params: { id }, body: { unlessJoined: !hasSeenAlert } };
+    await fleet.cluster.call('cancelTask', request).catch(ignoreRefusal);
+  }
+
+  /** Retries a task that has failed or was cancelled, at any depth. */
+  async retryById(afterRollback: boolean): Promise<void> {
+    const { fleet, ledger } = this.#shop;
+    const tasks = await this.listTasks();
+    const ended = tasks.filter(({ state }) => state === 'failed' || state === 'cancelled');
+    if (ended.length === 0) return;
+
+    const { id } = this.#random.pick(ended);
+    ledger.effects.of(id).isForcedOn ||= afterRollback;
+    const request = { params: { id }, query: { afterRollback } };
+    await fleet.cluster.call('retryTask', request).catch(ignoreRefusal);
   }
 
   retryAll(filter: object) {
@@ -361,6 +495,7 @@ class Operator {
       submit: () => this.submit(),
       cancel: () => this.cancel(random.pick([rootId, ...ledger.accounts.keys()])),
       retry: () => fleet.cluster.call('retryTask', { params: { id: rootId } }).catch(ignoreRefusal),
+      retryById: () => this.retryById(random.chance(0.15)),
       retryAll: () => this.retryAll({ state: random.pick(['failed', 'cancelled']) }),
       crash: () => this.#shop.crash(random.pick(['v1', 'v2'])),
       failOver: () => fleet.failOver(),
@@ -374,7 +509,8 @@ class Operator {
       random.weighted({
         submit: 2,
         cancel: 4,
-        retry: 2,
+        retry: 1,
+        retryById: 3,
         retryAll: 3,
         crash: 2,
         outage: 2,
@@ -412,12 +548,17 @@ export async function playSagas(seed: number) {
     for (const task of tasks) ledger.checkEnd(task);
     return tasks;
   };
-  const endings = (await settle()).map(({ state, undo }) => undo ?? state);
+  // Most tasks end only after the last action, so some retries by id come later.
+  await settle();
+  for (let count = 0; count < LATE_RETRIES; count++) await operator.retryById(false);
+  const endings = (await settle()).map(({ state, undo, undoHeldBy }) =>
+    undoHeldBy === undefined ? (undo ?? state) : 'held',
+  );
 
   // Once everything works again, one retry or cancel must complete each outstanding undoing.
   shop.isRepaired = true;
   const mayRunBug = fleet.programs.includes('v2') || fleet.service.rollout.state !== 'complete';
-  if (endings.includes('outstanding')) {
+  if (endings.includes('outstanding') || endings.includes('held')) {
     if (mayRunBug) await fleet.rollOut('v3', { update: { probation: false, minHealthyTime: 500 } });
     for (const { id, undo } of await operator.listTasks()) {
       if (undo === 'outstanding') await operator.cancel(id);
@@ -430,12 +571,12 @@ export async function playSagas(seed: number) {
     ledger.expect(undo !== 'outstanding', id, `its undoing stays outstanding: ${result?.error}`);
     const parent = ledger.accounts.get(ledger.of(id).ancestors.at(-1) ?? '');
     const { startedBy, hasNoSteps, effects, kept } = ledger.of(id);
-    if (!parent?.isUndoing || parent.mayBeKept(startedBy)) continue;
+    if (!parent?.isUndoing || parent.mayBeKept(startedBy) || ledger.isForcedOn(id)) continue;
     const hasWorkLeft = state === 'succeeded' || kept.size > 0 || (hasNoSteps && effects.size > 0);
     const reversed = state === 'succeeded' ? parent.succeededChildren : parent.reversedChildren;
     ledger.expect(!hasWorkLeft || reversed.has(id), id, 'its parent has not undone its work');
   }
 
   await fleet.close();
-  return { violations: ledger.violations, endings };
+  return { violations: [...ledger.violations, ...ledger.effects.violations], endings };
 }

@@ -15,6 +15,7 @@ import type { Payload } from '../../model/tasks/payload.ts';
 import { hasRule, RULES, type Versioned } from '../../model/versions.ts';
 import type { ErrorCode, FieldProblem } from '../../protocol/errors.ts';
 import type { TaskRequest } from '../../protocol/schemas/tasks.ts';
+import type { Replica } from '../replica/replica.ts';
 import { formatTooEarly } from '../shared/errors.ts';
 
 /** The first three bytes of gzip, in base64. */
@@ -85,6 +86,9 @@ export function acceptArchive(archive: string): Payload {
     data,
   };
 }
+
+/** Hashing 8 MiB and writing them to the log each take long, so Raft gets a turn between the two. */
+export const pauseAfterArchive = ({ work }: Replica): Promise<void> => work.resume('submit');
 
 /** Marks a program or container as one that gets this archive. */
 export const withArchiveMark = <Request extends Pick<TaskRequest, 'run'>>(

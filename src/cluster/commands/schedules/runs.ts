@@ -32,7 +32,6 @@ import {
   usesClusterTime,
 } from '../../../model/schedule.ts';
 import type { FullSpec, Task, TaskSpec } from '../../../model/task.ts';
-import { findCarriedArchive } from '../../../model/tasks/archive.ts';
 import { withOptions } from '../../../model/tasks/spec.ts';
 import { hasRule } from '../../../model/versions.ts';
 import { getEventQueues } from '../../state/events/recorder.ts';
@@ -141,8 +140,6 @@ function handleRun(context: ApplyContext, round: Round, run: ScheduledRun): Roun
   }
 
   if (checkRunSpace(context.state, schedule) !== null) return 'fullState';
-  // Each run gets a copy of the archive, and a hundred missed runs must not get theirs at once.
-  if (round.submitted.length > 0 && findCarriedArchive(schedule.task) !== null) return 'fullState';
   const result = submitRun(context, schedule, run);
   if ('code' in result) {
     const reason = getSkipReason(result);

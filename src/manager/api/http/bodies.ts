@@ -65,7 +65,11 @@ export class JsonBody {
     // If the response is already closed, the reserved budget would never be released.
     if (response.destroyed) return undefined;
     this.#reserve(response, heapBytes);
-    if (parts.length === 1) return parseText(decode(this.#bytes), 'body');
+    if (parts.length === 1) {
+      const whole = parseText(decode(this.#bytes), 'body');
+      await pause();
+      return whole;
+    }
 
     const items: unknown[] = [];
     for (const [index, part] of parts.entries()) {

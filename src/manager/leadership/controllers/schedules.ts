@@ -11,6 +11,7 @@ import {
   type ScheduledRun,
   toTriggerTime,
 } from '../../../model/schedule.ts';
+import { findCarriedArchive } from '../../../model/tasks/archive.ts';
 import type { ClusterTime } from '../../../model/time.ts';
 import { countTasks } from '../../../model/workflow.ts';
 import type { Clock } from '../../../shared/clock.ts';
@@ -18,6 +19,7 @@ import type { Logger } from '../../../shared/logger.ts';
 import { TriggerError } from '../../schedules/cron.ts';
 import { getDueOccurrences } from '../../schedules/trigger.ts';
 import { isAtLeast } from '../../shared/disk-space.ts';
+import { MAX_BATCH_BYTES } from '../../shared/pack-reads.ts';
 import type { Controller, ControllerContext } from './controller.ts';
 
 /** The maximum number of tasks in one proposal. */
@@ -109,7 +111,9 @@ function findRunAllowance(
   if (isPausedByRestore) return 'blocked';
 
   const runBytes = storedBytes(schedule.task);
-  const maxRuns = Math.floor(freeDiskBytes / runBytes);
+  // Each run gets a copy of the archive, and a hundred missed runs must not get theirs at once.
+  const maxAtOnce = findCarriedArchive(schedule.task) === null ? Number.POSITIVE_INFINITY : 1;
+  const maxRuns = Math.min(Math.floor(freeDiskBytes / runBytes), maxAtOnce);
   if (maxRuns < 1) return 'blocked';
 
   const fitsIntoState = checkRunSpace(state, schedule) === null;
@@ -137,6 +141,7 @@ export class DueSchedules {
     const { commands } = batch;
     const cost = new BatchCost();
     let blockedCount = 0;
+    let archiveBytes = 0;
 
     for (const schedule of schedules.due(at, toWallTime(clockSegments, at))) {
       const allowance = findRunAllowance(state, schedule, diskBytes - batch.storedBytes);
@@ -161,7 +166,9 @@ export class DueSchedules {
 
       if (command.type === 'runSchedule')
         cost.add(schedule, command.runs.length, command.missedRuns);
-      batch.full = cost.tasks >= MAX_TASKS || commands.length >= MAX_TASKS;
+      archiveBytes += findCarriedArchive(schedule.task)?.storedBytes ?? 0;
+      batch.full =
+        cost.tasks >= MAX_TASKS || commands.length >= MAX_TASKS || archiveBytes >= MAX_BATCH_BYTES;
       if (batch.full || cost.searches >= MAX_SEARCHES) break;
     }
     return batch;

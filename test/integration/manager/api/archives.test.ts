@@ -91,6 +91,8 @@ t.test('an array stores its archive once, and serves it after a failover', async
   await t.rejects(download('sweep:1', epoch), { code: 'taskNotFound' }, 'a finished attempt');
   t.equal(getState().archives.unfinishedBytes, 0);
 
+  const rerun = call('rerunTask', { params: { id: 'sweep:0' }, body: {} });
+  await t.rejects(rerun, { message: /--array 0-0 --send \. --/ });
   await call('retryTask', { params: { id: 'sweep:1' }, body: {} });
   t.ok((await download('sweep:1')) === archive);
   t.equal(getState().archives.finishedBytes, 0, 'the bound cannot drop it now');
@@ -139,6 +141,9 @@ t.test('the bound drops successes first, and then refuses a retry', async (t) =>
     await t.rejects(call('retryTask', { params: { id }, body: {} }), { message });
   await t.rejects(call('rerunTask', { params: { id: 'success' }, body: {} }), { message });
 
+  await call('deleteTask', { params: { id: 'c' } });
+  await call('retryTask', { params: { id: 'b' }, body: {} });
+  await finish('b');
   await call('rerunTask', { params: { id: 'b' }, body: { id: 'copy' } });
   await call('deleteTask', { params: { id: 'b' } });
   t.ok((await download('copy')) === archive, 'a rerun has an archive of its own');

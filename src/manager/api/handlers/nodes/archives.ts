@@ -5,39 +5,49 @@
 
 import type { ClusterState, TaskEntry } from '../../../../cluster/state/state.ts';
 import { getArchiveSha256 } from '../../../../model/tasks/archive.ts';
+import type { EncodedPayload, Payload } from '../../../../model/tasks/payload.ts';
 import { QuorateError } from '../../../../protocol/errors.ts';
 import type { ResponseOf } from '../../../../protocol/http.ts';
 import type { Replica } from '../../../replica/replica.ts';
 
-/** A multiple of four, so that each page is valid base64 by itself. */
-const PAGE_CHARS = 1 << 20;
-const MAX_OPEN_ARCHIVES = 4;
+/**
+ * Small enough for a slow link, which the worker's heartbeats share. A multiple of four, so that each
+ * page is valid base64 by itself.
+ */
+const PAGE_CHARS = 256 << 10;
 
 export class ArchivePages {
   readonly #replica: Replica;
-  /** PERF: the archives that are being read, by hash. The disk can only return a whole archive. */
-  readonly #open = new Map<string, string>();
+  /**
+   * PERF: the archives that were read last, by hash. The disk can only return a whole archive, and a
+   * hundred nodes may ask for each of its pages. The garbage collector decides how long they stay.
+   */
+  readonly #recent = new Map<string, WeakRef<EncodedPayload>>();
 
   constructor(replica: Replica) {
     this.#replica = replica;
   }
 
   read(task: TaskEntry, page: number): ResponseOf<'readArchive'> {
-    const { state, readPayload } = this.#replica;
+    const { state } = this.#replica;
     const payload = state.archives.get(findOwner(state, task).id)?.payload;
     if (payload?.sha256 !== getArchiveSha256(task))
       throw new QuorateError('taskNotFound', `the cluster has no files for task ${task.id}`);
 
-    const { sha256 } = payload;
-    const whole = this.#open.get(sha256) ?? readPayload(payload).data;
+    const { data } = this.#load(payload);
     const end = (page + 1) * PAGE_CHARS;
-    const isLast = end >= whole.length;
+    return { data: data.slice(page * PAGE_CHARS, end), isLast: end >= data.length };
+  }
 
-    this.#open.delete(sha256);
-    if (!isLast) this.#open.set(sha256, whole);
-    if (this.#open.size > MAX_OPEN_ARCHIVES)
-      this.#open.delete(this.#open.keys().next().value as string);
-    return { data: whole.slice(page * PAGE_CHARS, end), isLast };
+  #load(payload: Payload): EncodedPayload {
+    const recent = this.#recent.get(payload.sha256)?.deref();
+    if (recent !== undefined) return recent;
+
+    for (const [sha256, reference] of this.#recent)
+      if (reference.deref() === undefined) this.#recent.delete(sha256);
+    const loaded = this.#replica.readPayload(payload);
+    this.#recent.set(payload.sha256, new WeakRef(loaded));
+    return loaded;
   }
 }
 

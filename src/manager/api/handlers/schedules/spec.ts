@@ -12,6 +12,7 @@ import { SCHEDULE_ROWS } from '../../../../model/options/schedule.ts';
 import { TIME_ADVICE } from '../../../../model/options/types.ts';
 import { type ScheduleSpec, type Trigger, toTriggerTime } from '../../../../model/schedule.ts';
 import { type FullSpec, TIME_OPTION_NAMES } from '../../../../model/task.ts';
+import { findCarriedArchive } from '../../../../model/tasks/archive.ts';
 import {
   type FieldPath,
   fieldError,
@@ -25,6 +26,7 @@ import type { Replica } from '../../../replica/replica.ts';
 import { refuseAmbiguousWeekday, TriggerError } from '../../../schedules/cron.ts';
 import { nextOccurrence } from '../../../schedules/trigger.ts';
 import type { Caller } from '../../../shared/roles.ts';
+import { pauseAfterArchive } from '../../../tasks/archives.ts';
 import { parseOptions } from '../../../tasks/options.ts';
 import { toTaskSpec, validateTask } from '../../../tasks/spec.ts';
 import type { HandlersOptions } from '../options.ts';
@@ -56,6 +58,7 @@ export async function parseSchedule(
 
   const deps = { replica, maxTaskBytes: config.limits.maxTaskBytes, isTemplate: true };
   const { task, bytes } = await toScheduledTask(deps, body, caller);
+  if (findCarriedArchive(task) !== null) await pauseAfterArchive(replica);
 
   if (task.options.kind === 'workflow' && body.startWithin !== undefined)
     throw invalidField(['startWithin'], 'a workflow or array cannot expire: remove it');

@@ -50,6 +50,7 @@ export async function rerunTask(
 
   const view = taskView(replica.readTexts(task), replica.readPayload);
   requireReadableEnv(view, caller);
+  const archive = copyArchive(replica, task, copyId);
 
   // A repeated call must find its copy, even if the task has been retried or its key taken since.
   const isRepeat = findTask(replica.state, copyId, replica.finished) !== null;
@@ -58,7 +59,7 @@ export async function rerunTask(
     requireNoRetry(replica, task, outdated);
   }
 
-  const request = { ...toRequest(task, view, copyId), ...copyArchive(replica, task, copyId) };
+  const request = { ...toRequest(task, view, copyId), ...archive };
   return submitOne(deps, request, caller);
 }
 

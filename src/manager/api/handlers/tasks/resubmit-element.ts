@@ -6,6 +6,7 @@ import { ROWS_BY_RUN_TYPE } from '../../../../model/options/run.ts';
 import { REQUEST_ROWS } from '../../../../model/options/task.ts';
 import { defaultQueue } from '../../../../model/queue.ts';
 import type { Run, Task } from '../../../../model/task.ts';
+import { hasSentFolder, hasSentStdin } from '../../../../model/tasks/archive.ts';
 import { shell } from '../../../../model/text/shell.ts';
 import { getArrayIndex, workflowOf } from '../../../../model/workflow.ts';
 import { fillRun, getCombination } from '../../../../model/workflow-parameters.ts';
@@ -44,7 +45,8 @@ export function adviseResubmit(element: Element): string {
     ...(array.own.links?.dependsOn.length ? ['dependsOn'] : []),
   ];
   const note = lacking.length === 0 ? '' : `, and add flags for its options ${lacking.join(', ')}`;
-  return `submit it as an array of one element${note}: ${command}`;
+  const files = 'archiveSha256' in run ? ' with the files and the stdin that you sent' : '';
+  return `submit it as an array of one element${files}${note}: ${command}`;
 }
 
 function listHandlerWords(
@@ -74,6 +76,8 @@ function listWords(
   return [
     ...['--array', `${index}-${index}`],
     ...Object.entries(env).flatMap(([name, value]) => ['--env', `${name}=${value}`]),
+    ...(hasSentFolder(run) ? ['--send', '.'] : []),
+    ...(hasSentStdin(run) ? ['--stdin'] : []),
     ...(run.cwd ? ['--cwd', run.cwd] : []),
     ...(run.type === 'exec'
       ? ['--', ...run.argv]

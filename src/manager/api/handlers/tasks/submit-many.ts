@@ -13,6 +13,7 @@ import { QuorateError } from '../../../../protocol/errors.ts';
 import type { SubmitRequest, SubmitResult } from '../../../../protocol/schemas/tasks.ts';
 import { ExpansionBudget } from '../../../shared/page-size.ts';
 import type { Caller } from '../../../shared/roles.ts';
+import { pauseAfterArchive } from '../../../tasks/archives.ts';
 import { chooseCompression } from '../../../tasks/compression.ts';
 import { untilExpanded } from '../../../tasks/dependencies.ts';
 import { type SubmitDeps, toTaskSpec, validateTask } from '../../../tasks/spec.ts';
@@ -87,6 +88,7 @@ export async function submitMany(
     }
 
     const task = toTaskSpec(replica, request, id, caller, chooseCompression(replica.state));
+    if (request.archive !== undefined) await pauseAfterArchive(replica);
     const weight = weighTask(task, bytesOrRejection);
     if (!hasRoomFor(batch, weight)) {
       const outcomes = send(batch);

@@ -19,6 +19,7 @@ import type {
 } from '../../../../model/command.ts';
 import { type TaskId, taskId } from '../../../../model/ids.ts';
 import { FINISHED, type FullSpec, NO_RESULT } from '../../../../model/task.ts';
+import { findCarriedArchive } from '../../../../model/tasks/archive.ts';
 import { shell } from '../../../../model/text/shell.ts';
 import { countTasks } from '../../../../model/workflow.ts';
 import { type ErrorCode, fromProblem, QuorateError } from '../../../../protocol/errors.ts';
@@ -30,6 +31,7 @@ import type {
 import type { Replica } from '../../../replica/replica.ts';
 import { MAX_PAGE_BYTES, measureView } from '../../../shared/page-size.ts';
 import type { Caller } from '../../../shared/roles.ts';
+import { pauseAfterArchive } from '../../../tasks/archives.ts';
 import { chooseCompression } from '../../../tasks/compression.ts';
 import { untilExpanded } from '../../../tasks/dependencies.ts';
 import { type SubmitDeps, toTaskSpec, validateTask } from '../../../tasks/spec.ts';
@@ -76,6 +78,7 @@ export async function submitSpec(
 ): Promise<SubmitResult> {
   const weight = weighTask(task, bytes);
   const command = toCommand(task, callerId);
+  if (findCarriedArchive(task) !== null) await pauseAfterArchive(replica);
   let [outcome] = await replica.propose([command], weight + COMMAND_OVERHEAD);
   if (outcome?.code === 'taskConflict') outcome = await resolveConflict(replica, command, outcome);
 

@@ -85,6 +85,7 @@ class Calls(unittest.TestCase):
             [copy.id, copy.existing, repeat.id, repeat.existing], ["again", False, "again", True]
         )
         self.assertEqual(len(client.list_tasks(label="hook=7")), 3)
+        self.assertEqual(client.count_tasks(label="hook=7")["total"], 3)
         self.assert_code("taskNotFinished", client.rerun, client.submit("echo", delay="1d").id)
 
     def test_queue_control(self):

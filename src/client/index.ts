@@ -49,6 +49,7 @@ export type {
   PurgeFilter,
   RetriedTask,
   SubmitResult,
+  TaskCounts,
   TaskRequest,
   TaskUpdate,
   TaskView,

@@ -2,10 +2,12 @@ import { type ErrorGroup, ErrorGroupTotals } from '../model/tasks/error-groups.t
 import type { Compression } from '../model/tasks/payload.ts';
 import { fromProblem, QuorateError } from '../protocol/errors.ts';
 import type { QueryOf, ResponseOf } from '../protocol/http.ts';
+import { MAX_COUNT_MS } from '../protocol/routes/tasks.ts';
 import type {
   CheckpointView,
   Explanation,
   SubmitResult,
+  TaskCounts,
   TaskRequest,
   TaskView,
 } from '../protocol/schemas/tasks.ts';
@@ -151,7 +153,8 @@ export class TaskCalls<Name extends string, Work extends AnyWork> {
   /**
    * Returns a task with its options, attempts and result. With `wait`, the call resolves when the
    * task has finished or when that time has passed, so check the task's `state`. Concurrent calls
-   * without options share a request, but each call has its own outcome.
+   * without options share a request, but each call has its own outcome. The id may be that of a
+   * workflow or array. Like a parent that waits for children, those have their counts in `subtasks`.
    * @throws QuorateError taskNotFound. You also get this error if the task's retention has ended,
    * or if the task is in a queue that the token cannot see.
    */
@@ -216,6 +219,17 @@ export class TaskCalls<Name extends string, Work extends AnyWork> {
       return page.tasks;
     };
     return this.caller.list('listTasks', { query: toQuery(filter) }, tasksOf, ({ id }) => id);
+  }
+
+  /**
+   * Counts the matching tasks by state, as in `countTasks({ label: 'import=7' })`. Each task that
+   * existed at the call counts once, and still counts as unfinished if it ends during the count.
+   * The manager reads the matches, so counting a million tasks takes seconds. A large array creates
+   * its elements gradually, so read the `subtasks` of the array itself instead.
+   */
+  countTasks(filter: ByHandler<QueryOf<'countTasks'>, Name> = {}): Promise<TaskCounts> {
+    const limits = this.caller.limitsFor(MAX_COUNT_MS);
+    return this.caller.request('countTasks', { query: toQuery(filter) }, limits);
   }
 
   /**

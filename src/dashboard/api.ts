@@ -101,6 +101,24 @@ export async function collect<Item extends { readonly id: string }>(
   return [items, cursor];
 }
 
+/**
+ * A full page has a cursor even if no item follows. This looks ahead, and returns null in that case,
+ * so that no link leads to an empty page. After a long search in vain, the cursor is kept.
+ */
+export async function keepIfMore(
+  cursor: string | null,
+  read: (paging: { readonly limit: number; readonly cursor: string }) => Promise<Found<unknown>>,
+  maxPages = MAX_PAGES,
+): Promise<string | null> {
+  let position = cursor;
+  for (let pages = 0; pages < maxPages && position !== null; pages++) {
+    const [items, next] = await read({ limit: 1, cursor: position });
+    if (items.length > 0) return cursor;
+    position = next;
+  }
+  return position === null ? null : cursor;
+}
+
 /** If several items have the same id, the last of them takes the place of the first. */
 export function uniqueById<Item extends { readonly id: string }>(items: readonly Item[]): Item[] {
   const byId = new Map(items.map((item) => [item.id, item]));

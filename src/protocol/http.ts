@@ -8,6 +8,7 @@ import { ABORTED_STEPS_CHOICES } from '../model/steps/history.ts';
 import { UNDO_STATES } from '../model/steps/undo.ts';
 import { CONDITIONS } from '../model/tasks/condition.ts';
 import { FINGERPRINT_PATTERN } from '../model/tasks/error-groups.ts';
+import { MEMBER_STATES } from '../model/workflow.ts';
 import * as backups from './backups/store-schemas.ts';
 import * as volumeBackups from './backups/volume-schemas.ts';
 import { MAX_BULK_IDS, MAX_NAMED_RETRIES } from './routes/tasks.ts';
@@ -209,6 +210,10 @@ const ROWS = {
       revision: Type.Integer(),
     }),
   },
+  countTasks: {
+    query: Query({ ...TaskFilterFields, consistency: Consistency }),
+    response: tasks.TaskCountsSchema,
+  },
   getTask: {
     query: Query({
       wait: Duration('wait', 'How long to wait for the task to finish'),
@@ -309,7 +314,10 @@ const ROWS = {
   },
   listWorkflows: {
     query: Query({
-      state: workflows.WorkflowStateSchema,
+      state: workflows.StateFilter(workflows.WorkflowStateSchema.enum),
+      omitChildren: Type.Boolean({
+        description: 'With `true`, leaves out the workflows that hold the children of a handler',
+      }),
       ...Type.Pick(TaskQuerySchema, ['queue', 'label', 'text', 'ignoreCase', 'since', 'until'])
         .properties,
       ...PageFields,
@@ -326,7 +334,7 @@ const ROWS = {
   getWorkflowGraph: { query: ConsistencyQuery, response: workflows.WorkflowGraphSchema },
   listWorkflowTasks: {
     query: Query({
-      state: workflows.MemberStateSchema,
+      state: workflows.StateFilter(MEMBER_STATES),
       stage: {
         ...Id,
         description: "Selects the tasks of one stage, by its id in the workflow's graph",

@@ -58,6 +58,7 @@ class AsyncQuorateClient:
         self._client = QuorateClient(managers, token, request_timeout=request_timeout)
 
     list_tasks = _in_thread(QuorateClient.list_tasks)
+    count_tasks = _in_thread(QuorateClient.count_tasks)
     retry = _in_thread(QuorateClient.retry)
     rerun = _in_thread(QuorateClient.rerun)
     get_task = _in_thread(QuorateClient.get_task)

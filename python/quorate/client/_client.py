@@ -256,6 +256,16 @@ class QuorateClient:
                 break
         return list(tasks.values())
 
+    def count_tasks(self, **filter: Unpack[TaskFilter]) -> dict[str, Any]:
+        """Returns the `total` of the matching tasks and their `counts` by state: `count_tasks(label="import=7")`.
+
+        Each task that existed at the call counts once, and still counts as unfinished if it ends
+        during the count. A large array creates its elements gradually, so read the `subtasks` of the
+        array itself instead. Raises TypeError for an unknown filter, and QuorateError: invalidRequest.
+        """
+        counts: dict[str, Any] = self._session.managers.call("countTasks", query=to_query(filter))
+        return counts
+
     def retry(
         self,
         id: str,

@@ -42,6 +42,7 @@ ROUTES = {
     "submitTask": ("POST", "/v1/tasks"),
     "submitTasks": ("POST", "/v1/tasks/batch"),
     "listTasks": ("GET", "/v1/tasks"),
+    "countTasks": ("GET", "/v1/task-counts"),
     "getStream": ("GET", "/v1/tasks/{id}/stream"),
     "retryTask": ("POST", "/v1/tasks/{id}/retry"),
     "rerunTask": ("POST", "/v1/tasks/{id}/rerun"),
@@ -68,6 +69,8 @@ ROUTES = {
     "resumeSchedule": ("POST", "/v1/schedules/{id}/resume"),
     "triggerSchedule": ("POST", "/v1/schedules/{id}/run"),
 }
+_WORK_SECONDS = {"countTasks": 120}
+"""How much longer than usual a manager may take for a route."""
 RETRYABLE_CODES = frozenset(
     [
         "overloaded",
@@ -221,7 +224,7 @@ class Managers:
         now = time.monotonic()
         path = path_template.format(id=quote(str(id), safe=""))
         waits_until = None if wait is None else now + wait
-        deadline = (waits_until or now) + self._timeout
+        deadline = (waits_until or now) + self._timeout + _WORK_SECONDS.get(route, 0)
         return self._repeat(_Call(route, path, deadline, data, query or {}, waits_until, find_remainder))
 
     def check_answered_since(self, began: float) -> None:
@@ -423,6 +426,7 @@ class Managers:
         method, _ = ROUTES[call.route]
         query = dict(call.query)
         seconds = call.try_seconds + len(call.body or b"") / _MIN_BYTES_PER_SECOND
+        seconds += _WORK_SECONDS.get(call.route, 0)
         if call.waits_until is not None:
             # Ask only for the remaining time, so that the poll ends even if a proxy keeps cutting it.
             wait = max(0.001, call.waits_until - time.monotonic())

@@ -40,6 +40,16 @@ class Task:
         return self.state in ("succeeded", "failed", "cancelled")
 
     @property
+    def subtasks(self) -> dict[str, int] | None:
+        """How far a workflow, array or waiting parent has come: `total`, `ended` and `failed`. Else None."""
+        return self.fields.get("subtasks")
+
+    @property
+    def parent_id(self) -> str | None:
+        """The task whose handler has started this task as its child, or None."""
+        return self.fields.get("parentId")
+
+    @property
     def value(self) -> Any:
         """What its handler has returned: JSON or bytes. None unless it has succeeded."""
         result = self.fields["result"] or {}

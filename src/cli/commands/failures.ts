@@ -93,6 +93,9 @@ export function command(): Command {
         if (flags.retry !== true) return list(client, filter, flags);
 
         const failed = { ...filter, state: 'failed' } as const;
+        const [group] = (await client.getErrorGroups(failed)).groups;
+        if (group !== undefined) for (const text of formatSamples(group)) printStderr(text);
+
         const count = await applyToMatches(client, failed, RETRY, { ...flags, dependents: true });
         if (count === 0) throw noSuchGroup(fingerprint as string);
       });
@@ -173,6 +176,15 @@ function formatCounts(counts: readonly FailureCount[]): string {
   return named.join(', ') + (more > 0 ? ` and ${formatCount(more)} more` : '');
 }
 
+/** Empty if all errors of the group have the same message. */
+function formatSamples({ samples }: ErrorGroup): string[] {
+  if (samples.length < 2) return [];
+  return [
+    'the group has different messages, such as:',
+    ...samples.map((text) => `  ${sanitize(text)}`),
+  ];
+}
+
 function formatGroup(group: ShownGroup): string {
   const lines = (text: string): string => text.split(/\r?\n/).map(sanitize).join('\n');
   const rows: [string, string | number | null][] = [
@@ -194,5 +206,6 @@ function formatGroup(group: ShownGroup): string {
     value === null || value === '' ? [] : [[name, sanitize(String(value))] as const],
   );
   const output = group.output === '' ? [] : [`last output:\n${lines(group.output)}`];
-  return [formatFields(fields), lines(group.stack), ...output].join('\n\n');
+  const parts = [formatFields(fields), formatSamples(group).join('\n'), lines(group.stack)];
+  return [...parts.filter((part) => part !== ''), ...output].join('\n\n');
 }

@@ -1,6 +1,6 @@
 import { type Command, Option } from 'commander';
-import type { TaskView } from '../../protocol/schemas/tasks.ts';
-import { printResult, printStderr } from '../../terminal/output.ts';
+import type { TaskCounts, TaskView } from '../../protocol/schemas/tasks.ts';
+import { formatCount, printResult, printStderr } from '../../terminal/output.ts';
 import { clusterNowMs } from '../lib/cluster-clock.ts';
 import { type ClusterFlags, createListCommand, tryRead, withClient } from '../lib/command.ts';
 import { parseId, parseLimit } from '../lib/flags/parse.ts';
@@ -9,10 +9,12 @@ import { printFirst, toListLimit } from '../lib/list-command.ts';
 import { addFilterOptions, type FilterFlags, resolveFilter, search } from '../lib/tasks/filter.ts';
 import { formatTaskDetail, formatTaskTable } from '../lib/text/describe.ts';
 import { describeUsage } from '../lib/text/resource-usage.ts';
+import { formatFields } from '../lib/text/table.ts';
 
 interface Flags extends ClusterFlags, FilterFlags {
   order?: 'newest' | 'oldest';
   limit: string;
+  count?: boolean;
 }
 
 export const command = (): Command =>
@@ -31,6 +33,11 @@ export const command = (): Command =>
       ).choices(['newest', 'oldest']),
     )
     .option('--limit <n>', 'the maximum number of tasks; 0 for all', '50')
+    .addOption(
+      new Option('--count', 'count the matching tasks by state, instead of listing them').conflicts(
+        ['order', 'limit'],
+      ),
+    )
     .action(async (taskId: string | undefined, flags: Flags, self: Command) => {
       if (taskId !== undefined)
         refuseFlags(self, listOwnFlags(self), 'is for the list of tasks: give no id');
@@ -46,6 +53,9 @@ export const command = (): Command =>
 
         const max = parseLimit(flags.limit);
         const filter = await resolveFilter(client, flags);
+        if (flags.count === true)
+          return printResult(flags, await client.countTasks(filter), formatCounts);
+
         const order = flags.order === undefined ? {} : { order: flags.order };
         const tasks = search(client, { ...filter, ...order, ...toListLimit(max) });
 
@@ -55,3 +65,8 @@ export const command = (): Command =>
         if (hasMore && flags.json !== true) printStderr(`the first ${max}; --limit 0 for all`);
       });
     });
+
+function formatCounts({ total, counts }: TaskCounts): string {
+  const rows = Object.entries({ ...counts, total });
+  return formatFields(rows.map(([state, tasks]) => [state, formatCount(tasks)]));
+}

@@ -327,7 +327,7 @@ function formatQueue(queue: QueueView): string {
     defaults,
     ...others
   } = queue.settings;
-  const { failingSince, times } = queue;
+  const { failingSince, times, estimate } = queue;
   const { starvedBy, quotaSpentUntil } = queue.bottleneck ?? {};
   return formatFields([
     ['queue', queue.name],
@@ -345,6 +345,10 @@ function formatQueue(queue: QueueView): string {
     quotaSpentUntil !== undefined && [
       'quota',
       `spent until ${formatTime(quotaSpentUntil)}. ${SPENT_QUOTA_ADVICE}`,
+    ],
+    estimate !== undefined && [
+      'backlog ends',
+      `in about ${formatDuration(estimate.remainingMs)}, at ${formatCount(estimate.perMinute)} a minute`,
     ],
     ...formatRecent(queue),
     times !== undefined && ['wait time', formatPercentiles(times.wait)],

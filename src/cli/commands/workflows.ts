@@ -1,8 +1,13 @@
 import { type Command, Option } from 'commander';
 import type { Client } from '../../client/client.ts';
 import { MEMBER_STATES, type MemberState } from '../../model/workflow.ts';
-import type { WorkflowStage, WorkflowView } from '../../protocol/schemas/workflows.ts';
-import { UsageError } from '../../terminal/exit.ts';
+import type {
+  WorkflowStage,
+  WorkflowTask,
+  WorkflowView,
+} from '../../protocol/schemas/workflows.ts';
+import { formatMemberInput } from '../../protocol/text/members.ts';
+import { toErrorCode, UsageError } from '../../terminal/exit.ts';
 import {
   colorizeState,
   formatCount,
@@ -12,7 +17,7 @@ import {
   printResult,
   printStderr,
 } from '../../terminal/output.ts';
-import { sanitize } from '../../terminal/text.ts';
+import { formatErrorLine, sanitize } from '../../terminal/text.ts';
 import { clusterNowMs } from '../lib/cluster-clock.ts';
 import { type ClusterFlags, createListCommand, withClient } from '../lib/command.ts';
 import { parseId, parseLimit } from '../lib/flags/parse.ts';
@@ -24,7 +29,7 @@ import { countEnded, formatCounts, formatMemberState } from '../lib/workflows/pr
 
 interface Flags extends ClusterFlags {
   limit: string;
-  state?: MemberState;
+  state?: MemberState | 'unfinished';
   text?: string;
   stage?: string;
   graph?: boolean;
@@ -33,7 +38,7 @@ interface Flags extends ClusterFlags {
 export const command = (): Command =>
   createListCommand(
     'workflows',
-    'You can pass the id of a workflow or array to cancel, retry, explain and delete.',
+    'You can pass the id of a workflow or array to cancel, retry, explain and delete. The workflows that hold the children of a handler are listed only with --json.',
   )
     .argument('[id]', 'show this workflow. With --json, its tasks follow on further lines')
     .option(
@@ -45,7 +50,7 @@ export const command = (): Command =>
       new Option(
         '--state <state>',
         'only workflows in this state, or only tasks in this state when you show one workflow',
-      ).choices(MEMBER_STATES),
+      ).choices([...MEMBER_STATES, 'unfinished']),
     )
     .option('--text <text>', 'only workflows with this text in their id, labels or error')
     .addOption(
@@ -75,7 +80,15 @@ async function list(client: Client, max: number, flags: Flags): Promise<boolean>
   const filter = { ...(state && { state }), ...(text && { text }) };
   const hasFilter = state !== undefined || text !== undefined;
   const ifEmpty = hasFilter ? 'no such workflows' : 'no workflows or arrays yet';
-  return printFirst(flags, client.workflows.list(filter), max, formatWorkflows, ifEmpty);
+  const print = (query: Parameters<Client['workflows']['list']>[0]): Promise<boolean> =>
+    printFirst(flags, client.workflows.list(query), max, formatWorkflows, ifEmpty);
+  if (flags.json === true) return print(filter);
+
+  return print({ ...filter, omitChildren: true }).catch((error: unknown) => {
+    // During an upgrade, a manager of 0.14.0 refuses that parameter.
+    if (toErrorCode(error) !== 'invalidRequest') throw error;
+    return print(filter);
+  });
 }
 
 const formatWorkflows = (views: readonly WorkflowView[]): string =>
@@ -113,9 +126,22 @@ async function show(client: Client, id: string, max: number, flags: Flags): Prom
       ),
       column('CAUSE', (task) => task.causedBy ?? '-'),
       DEPENDS_ON,
+      ...(tasks.some(formatMemberInput) ? [INPUT] : []),
+      ...(tasks.some(formatOwnError) ? [ERROR] : []),
     ]),
   );
 }
+
+const formatOwnError = ({ state, causedBy, error }: WorkflowTask): string =>
+  state === 'failed' && causedBy === null ? formatErrorLine(error ?? '') : '';
+
+const INPUT = column<WorkflowTask>('INPUT', (task) => sanitize(formatMemberInput(task)) || '-', {
+  maxWidth: 40,
+});
+const ERROR = column<WorkflowTask>('ERROR', (task) => formatOwnError(task) || '-', {
+  shrinks: true,
+  maxWidth: 200,
+});
 
 const DEPENDS_ON = column<Pick<WorkflowStage, 'dependsOn'>>(
   'DEPENDS ON',
@@ -138,6 +164,7 @@ function formatWorkflow(view: WorkflowView): string {
   const rows: [string, string | false | null][] = [
     [array === null ? 'workflow' : 'array', view.id],
     ['state', colorizeState(view.state) + (isStopping ? ' (cancel requested)' : '')],
+    ['children of', view.parentId ?? null],
     ['indexes', array && view.size > 0 && `${array.from}-${array.to}`],
     ['max parallel', array?.maxParallel?.toString() ?? null],
     ['tasks', `${formatCount(view.size)}: ${formatCounts(view)}`],

@@ -220,7 +220,7 @@ export type FailureView = ReturnType<typeof failureView>;
 interface LinksView {
   dependsOn?: ReturnType<typeof dependencyView>[];
   workflowId?: string;
-  /** For a workflow of child tasks: the task whose handler has started them. */
+  /** For a child, and for a workflow of children: the task whose handler has started them. */
   parentId?: string;
   /** The task that has caused this task to end. */
   causedBy?: string;
@@ -232,7 +232,8 @@ function linksView({ own: { links } }: TaskSpec, causedBy: TaskId | null): Links
   const view: LinksView = {};
   if (links?.dependsOn.length) view.dependsOn = links.dependsOn.map(dependencyView);
   if (links?.parent !== undefined) view.workflowId = links.parent;
-  if (links?.owner) view.parentId = links.owner;
+  const parentId = links?.owner ?? links?.ancestors?.at(-1);
+  if (parentId !== undefined) view.parentId = parentId;
   if (causedBy !== null) view.causedBy = causedBy;
   if (links?.joined) view.joined = links.joined;
   return view;

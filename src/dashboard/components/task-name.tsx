@@ -1,5 +1,6 @@
 import { useMemo } from 'preact/hooks';
 import { describePayload } from '../../model/tasks/payload.ts';
+import { formatSubtasks } from '../../model/tasks/subtasks.ts';
 import { formatValue } from '../../model/text/differences.ts';
 import { RawNumber, stringifyJson } from '../../model/util/json-numbers.ts';
 import type { TaskView } from '../../protocol/schemas/tasks.ts';
@@ -8,7 +9,10 @@ import { linkTo } from '../router.ts';
 import { runOf } from '../views/tasks/facts.ts';
 import { shortName } from './workflows/stages.ts';
 
-export type NamedTask = Pick<TaskView, 'id' | 'run' | 'submittedAt' | 'workflowId'>;
+export type NamedTask = Pick<
+  TaskView,
+  'id' | 'run' | 'submittedAt' | 'workflowId' | 'parentId' | 'subtasks'
+>;
 
 const MAX_DETAIL_CHARS = 100;
 
@@ -40,11 +44,17 @@ export const useDescription = (task: NamedTask): readonly [name: string, detail:
     return [name, isLong ? `${detail.slice(0, MAX_DETAIL_CHARS)}…` : detail];
   }, [task.id, task.submittedAt]);
 
-/** Shows the task's workflow and its name in that workflow, or otherwise the task's id. */
+/** Shows the task's parent or workflow and its name there, or otherwise the task's id. */
 export function TaskIdentity({ task }: { readonly task: NamedTask }) {
-  const { id, workflowId } = task;
+  const { id, workflowId, parentId } = task;
   if (workflowId === undefined)
     return <small class="task-id">{runOf(task).type === 'workflow' ? 'workflow' : id}</small>;
+  if (parentId !== undefined)
+    return (
+      <small class="task-id">
+        child {shortName(workflowId, id)} of <a href={linkTo(['tasks', parentId])}>{parentId}</a>
+      </small>
+    );
   return (
     <small class="task-id">
       member {shortName(workflowId, id)} of{' '}
@@ -63,6 +73,11 @@ export function TaskName({ task }: { readonly task: NamedTask }) {
         <b>{name}</b> <span>{detail}</span>
       </a>
       <TaskIdentity task={task} />
+      {task.subtasks && (
+        <small>
+          {page === 'tasks' ? 'Children' : 'Tasks'}: {formatSubtasks(task.subtasks)}
+        </small>
+      )}
     </div>
   );
 }

@@ -220,7 +220,7 @@ function Groups({
           action={RETRY_GROUP}
           rows={null}
           filter={{ state: 'failed', ...filter, fingerprint: groupToRetry.fingerprint }}
-          sampleError={`${groupToRetry.what}: ${groupToRetry.sample}`}
+          samples={groupToRetry.samples.map((text) => `${groupToRetry.what}: ${text}`)}
           caller={caller}
           onClose={(hasRun) => {
             setGroupToRetry(null);

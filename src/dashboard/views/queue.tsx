@@ -77,7 +77,7 @@ export function Queue({ id, role, scope, controlsQueues, query }: DetailProps) {
 }
 
 function Figures({ queue }: { readonly queue: QueueView }) {
-  const { name, backlog, oldestDueAgeMs, recent } = queue;
+  const { name, backlog, oldestDueAgeMs, recent, estimate } = queue;
   const window = recent === undefined ? '' : `in ${formatWindow(recent)}`;
   const running = linkTo(['tasks'], { queue: name, state: 'running' });
   const due = linkTo(['tasks'], { queue: name, state: 'backlog' });
@@ -98,5 +98,11 @@ function Figures({ queue }: { readonly queue: QueueView }) {
     ['Failed attempts', window, formatFailureRate(recent?.attemptFailureRate), failures],
     ['Failure rate', window, formatFailureRate(recent?.failureRate), failures],
   ];
+  if (estimate !== undefined)
+    rows.push([
+      'Backlog ends in',
+      `at ${count(estimate.perMinute)} a minute`,
+      duration(estimate.remainingMs),
+    ]);
   return <FigureList rows={rows} />;
 }

@@ -3,6 +3,7 @@ import { describeUndoState } from '../../model/steps/undo.ts';
 import { getCondition } from '../../model/tasks/condition.ts';
 import { isPreflightId } from '../../model/tasks/kind.ts';
 import { describePayload } from '../../model/tasks/payload.ts';
+import { formatSubtasks } from '../../model/tasks/subtasks.ts';
 import { stringifyJson } from '../../model/util/json-numbers.ts';
 import type { TaskView } from '../../protocol/schemas/tasks.ts';
 import { formatRun } from '../../protocol/text/run.ts';
@@ -92,6 +93,7 @@ function Body({
       <div>
         {exists && <Notices task={task} />}
         {waitsToRun && <Scheduling task={task} key={`${task.revision} ${task.pendingReason}`} />}
+        <Subtasks task={task} />
         <Progress task={task} />
         <Result task={task} />
         <Timeline task={task} exists={exists} caller={caller} />
@@ -177,6 +179,20 @@ function ServiceNotice({ task: { id, kind, serviceId } }: PartProps) {
         ? ', which replaces instances that end.'
         : '. To run it again, apply the service again.'}
     </p>
+  );
+}
+
+function Subtasks({ task }: PartProps) {
+  const { subtasks } = task;
+  if (subtasks === undefined) return null;
+
+  return (
+    <Section title={isWorkflow(task) ? 'Tasks' : 'Children'}>
+      <p>
+        <progress value={subtasks.ended} max={subtasks.total} aria-label="Ended" />{' '}
+        {formatSubtasks(subtasks)}
+      </p>
+    </Section>
   );
 }
 

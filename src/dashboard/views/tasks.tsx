@@ -7,13 +7,14 @@ import { type Caller, can } from '../rights.ts';
 import { linkTo } from '../router.ts';
 import { count, formatDateTime } from '../text.ts';
 import type { ViewProps } from '../view-props.ts';
+import { CountButton } from './tasks/counts.tsx';
 import { type Filter, findFilterError, readFilter } from './tasks/filter.ts';
 import { FilterForm, StateTabs } from './tasks/filter-form.tsx';
 import { type TaskList, useTaskList } from './tasks/search.ts';
 import { isEmpty, NO_SELECTION, SelectionBar } from './tasks/selection.tsx';
 import { SubmitButton } from './tasks/submit-dialog.tsx';
 import { TaskTable } from './tasks/table.tsx';
-import { useTaskCounts } from './tasks/total.ts';
+import { hasCounters, useTaskCounts } from './tasks/total.ts';
 
 export function Tasks({ query, role, scope, overview }: ViewProps) {
   const address = linkTo(['tasks'], query);
@@ -103,6 +104,7 @@ function Results({
           </button>
         )}
       </div>
+      {!hasCounters(filter) && tasks.length > 0 && <CountButton filter={filter} />}
       {!isEmpty(selection) && (
         <SelectionBar
           {...shared}

@@ -80,6 +80,11 @@ export function Workflow({ id, query, scope }: DetailProps) {
         error={act.error}
         retry={() => act.run(() => write('retryTask', { params, query: { afterRollback: true } }))}
       />
+      {workflow.parentId !== undefined && (
+        <p>
+          These tasks are children of <TaskLink id={workflow.parentId} />.
+        </p>
+      )}
       <Stages workflow={workflow} opened={query['stage']} showsNodes={scope === undefined} />
       <Section title="Details">
         <Details workflow={workflow} />
@@ -123,6 +128,11 @@ function Stages({
 
   const stages = graph?.stages ?? [];
   const notRun = countNotRun(workflow, stages);
+  // The stages tell the tasks that have not run, and count each element of an inner array.
+  const failed = stages.reduce(
+    (sum, stage) => sum + stage.counts.failed - countNotRunInStage(stage),
+    0,
+  );
   // A workflow that was cancelled names no cause, although one of its tasks may have failed before.
   const firstFailed = stages.find(({ failedTask }) => failedTask !== null)?.failedTask ?? null;
   const cause = workflow.state === 'succeeded' ? null : (workflow.causedBy ?? firstFailed);
@@ -138,7 +148,9 @@ function Stages({
   return (
     <>
       <Summary workflow={workflow} notRun={notRun} />
-      {cause !== null && <Cause key={`${cause} ${finishedAt}`} workflow={workflow} id={cause} />}
+      {cause !== null && (
+        <Cause key={`${cause} ${finishedAt}`} workflow={workflow} id={cause} failed={failed} />
+      )}
       {finishedAt === null && <Holdup workflow={workflow} />}
       {array === null ? (
         <Section title="Graph" aside={age}>

@@ -1,13 +1,13 @@
 import { useState } from 'preact/hooks';
 import type { QueryOf } from '../../protocol/http.ts';
 import type { WorkflowView } from '../../protocol/schemas/workflows.ts';
-import { callApi, collect } from '../api.ts';
+import { callApi, collect, keepIfMore } from '../api.ts';
 import { Ago, ErrorMessage, State } from '../components/common.tsx';
 import { Choice, Field, Form } from '../components/form.tsx';
 import { Pager } from '../components/pager.tsx';
 import { type Column, Table } from '../components/table.tsx';
 import { WorkflowCounts } from '../components/workflows/counts.tsx';
-import { formatRunTime, shortName } from '../components/workflows/stages.ts';
+import { formatRunTime, memberName } from '../components/workflows/stages.ts';
 import { useLoader } from '../hooks.ts';
 import { linkTo, navigate } from '../router.ts';
 import { count } from '../text.ts';
@@ -15,18 +15,23 @@ import type { ViewProps } from '../view-props.ts';
 
 const PAGE_SIZE = 50;
 const POLL_MS = 3000;
-const STATES = ['pending', 'running', 'succeeded', 'failed', 'cancelled'];
+const STATES = ['unfinished', 'pending', 'running', 'succeeded', 'failed', 'cancelled'];
 const STATE_TITLES = { '': 'all', ...Object.fromEntries(STATES.map((state) => [state, state])) };
 
 type Query = QueryOf<'listWorkflows'>;
 
-const readWorkflows = (query: Query) =>
-  collect(PAGE_SIZE, async (paging) => {
+async function readWorkflows(filter: Query): Promise<[WorkflowView[], string | null]> {
+  const query = { ...filter, omitChildren: true, ...(filter.text && { ignoreCase: true }) };
+  const read = async (paging: Query): Promise<[WorkflowView[], string | null]> => {
     const { workflows, cursor } = await callApi('listWorkflows', {
-      query: { ...query, ...paging, ...(query.text && { ignoreCase: true }) },
+      query: { ...query, ...paging },
     });
     return [workflows, cursor];
-  });
+  };
+
+  const [workflows, cursor] = await collect(PAGE_SIZE, read);
+  return [workflows, await keepIfMore(cursor, read)];
+}
 
 export function Workflows({ query, scope }: ViewProps) {
   const { state, text, queue, label, cursor } = query;
@@ -54,6 +59,9 @@ export function Workflows({ query, scope }: ViewProps) {
         keyOf={({ id }) => id}
       />
       {workflows?.length === 0 && <p class="quiet">{explainEmptyList()}</p>}
+      <p class="quiet">
+        The children of a handler are not listed here, but on their parent's page.
+      </p>
       <Pager page="workflows" query={query} next={next} />
     </>
   );
@@ -108,10 +116,12 @@ const COLUMNS: Column<WorkflowView>[] = [
   },
   {
     title: 'State',
-    cell: ({ id, state, causedBy }) => (
+    cell: (workflow) => (
       <>
-        <State of={state} />{' '}
-        {state === 'failed' && causedBy !== null && <small>at {shortName(id, causedBy)}</small>}
+        <State of={workflow.state} />{' '}
+        {workflow.state === 'failed' && workflow.causedBy !== null && (
+          <small>at {memberName(workflow, workflow.causedBy)}</small>
+        )}
       </>
     ),
   },

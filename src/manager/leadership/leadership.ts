@@ -481,9 +481,11 @@ export class Leadership implements ControllerContext {
     const context = createCauseContext(state, this.placement.scheduler, nowMs);
     const view = queueView(context, name);
     const pausedBy = this.#pauseActors.find(state, lookup, name, nowMs);
+    const bottleneck = findBottleneck(context, view, pausedBy);
     return {
       ...view,
-      bottleneck: findBottleneck(context, view, pausedBy),
+      bottleneck,
+      ...this.host.recorder.estimateEnd({ ...view, bottleneck }, nowMs),
       ...this.host.recorder.describe(state, name, nowMs),
       times: this.host.recorder.queueTimes.summarize(name, nowMs),
     };

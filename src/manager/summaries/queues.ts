@@ -151,7 +151,8 @@ function describeOnFollower(replica: Replica, name: string): QueueView {
   const view = queueView(context, name);
   const bottleneck = findBottleneck(context, view, null);
   const times = recorder.queueTimes.summarize(name, nowMs);
-  return { ...view, bottleneck, ...recorder.describe(state, name, nowMs), times };
+  const estimate = recorder.estimateEnd({ ...view, bottleneck }, nowMs);
+  return { ...view, bottleneck, ...estimate, ...recorder.describe(state, name, nowMs), times };
 }
 
 /**

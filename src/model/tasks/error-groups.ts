@@ -26,6 +26,8 @@ export interface ErrorGroup {
   kind: 'handler' | 'exec' | 'container' | 'instance';
   /** The newest error on one line. */
   sample: string;
+  /** Up to three different errors of the group, each on one line. The first is `sample`. */
+  samples: string[];
   /** The newest error with its causes and their stacks, as text. */
   stack: string;
   /** The newest error and its causes as structured data, like `result.errors` of the task. */
@@ -54,6 +56,29 @@ export interface ErrorGroup {
   failedAt: number[];
 }
 
+const MAX_SAMPLES = 3;
+/** A word with a digit or an `@`, which is probably an id, an amount or an address. */
+const DATA_WORD = /[\d@]/;
+
+const getWording = (message: string): string =>
+  message
+    .split(' ')
+    .filter((word) => !DATA_WORD.test(word))
+    .join(' ');
+
+/**
+ * Picks up to three different messages, beginning with the first. Messages with other words are
+ * preferred, so that a rare error is not hidden by one error with three different ids.
+ */
+export function pickSamples(messages: readonly string[]): string[] {
+  const byWording = Map.groupBy(new Set(messages), getWording);
+  const firstOfEach = [...byWording.values()].flatMap((same) => same.slice(0, 1));
+  return [...new Set([...firstOfEach, ...messages])].slice(0, MAX_SAMPLES);
+}
+
+/** A group of one page. Managers of 0.14.0 send no `samples`. */
+type Part = Omit<ErrorGroup, 'samples'> & { readonly samples?: string[]; readonly error?: string };
+
 interface Total {
   readonly group: Omit<ErrorGroup, 'queues' | 'nodes'>;
   readonly queues: Map<string, number>;
@@ -72,9 +97,9 @@ export class ErrorGroupTotals {
   }
 
   /** The API derives an extra field `error` from `sample`. That field is left out of the totals. */
-  add({ queues, nodes, error: _, ...part }: ErrorGroup & { readonly error?: string }): void {
+  add({ queues, nodes, error: _, ...part }: Part): void {
     const total: Total = this.#totals.get(part.fingerprint) ?? {
-      group: { ...part, count: 0, ids: [], failedAt: [] },
+      group: { ...part, count: 0, samples: [], ids: [], failedAt: [] },
       queues: new Map(),
       nodes: new Map(),
     };
@@ -85,6 +110,7 @@ export class ErrorGroupTotals {
     group.count += part.count;
     group.firstSeenAt = Math.min(group.firstSeenAt, part.firstSeenAt);
     group.lastSeenAt = Math.max(group.lastSeenAt, part.lastSeenAt);
+    group.samples = pickSamples([...group.samples, ...(part.samples ?? [part.sample])]);
 
     const room = this.#maxIds - group.ids.length;
     group.ids.push(...part.ids.slice(0, room));

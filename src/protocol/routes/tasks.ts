@@ -10,6 +10,9 @@ export const MAX_NAMED_RETRIES = 200;
 export const MAX_ADDED_WAITS = 1000;
 export const MAX_REMOVED_WAITS = 10_000;
 
+/** How much longer than usual a client waits for the response of `countTasks`. */
+export const MAX_COUNT_MS = 120_000;
+
 /** An overloaded manager serves the routes with `admission: 'submit'` after all other requests. */
 export const taskRoutes = {
   submitTask: {
@@ -33,6 +36,13 @@ export const taskRoutes = {
     path: '/v1/tasks',
     summary:
       'List jobs, or the tasks of another `kind`. Unfinished tasks come first, in the order of submission, followed by finished tasks, newest first. `order` applies to both parts. A page contains the tasks that were found within a few milliseconds, up to the limit. The last page has no cursor',
+  },
+  countTasks: {
+    ...READ,
+    path: '/v1/task-counts',
+    alwaysWaits: true,
+    summary:
+      'Count the tasks that match, by state. The manager reads the matches, which takes seconds if there are very many. A task that ends meanwhile still counts as unfinished. The elements that a large array has not created yet are not counted',
   },
   getTask: {
     ...READ,

@@ -172,6 +172,9 @@ export const ErrorGroupViewSchema = Type.Object({
     description: 'The text of `sample`, with numbers, ids and quoted values replaced by …',
   }),
   sample: Type.String({ description: 'The newest error on one line' }),
+  samples: Type.Array(Type.String(), {
+    description: 'Up to three different errors of the group, beginning with `sample`',
+  }),
   stack: Type.String({ description: 'The newest error with its causes and stacks' }),
   errors: ErrorChainSchema,
   output: Type.String({

@@ -205,6 +205,24 @@ export const QueueViewSchema = Type.Object({
     }),
   ),
   bottleneck: Type.Optional(Nullable(BottleneckSchema)),
+  estimate: Type.Optional(
+    Type.Object(
+      {
+        perMinute: Type.Number({
+          description:
+            'How many tasks succeeded or failed per minute since the queue began to work on its backlog, but at most in the last five minutes',
+        }),
+        remainingMs: Type.Integer({
+          description:
+            'When the due and running tasks will have ended at that rate, if no other task is added',
+        }),
+      },
+      {
+        description:
+          'Missing if the queue has no backlog that can start, and in the first seconds of a backlog',
+      },
+    ),
+  ),
   /** Only the leader counts the recent activity. */
   recent: Type.Optional(QueueActivitySchema),
   times: Type.Optional(QueueTimesSchema),

@@ -170,6 +170,20 @@ export type TaskUpdate = Static<typeof TaskUpdateSchema>;
 
 export const TaskStateSchema = Type.Enum(TASK_STATES);
 
+export const TaskCountsSchema = Type.Object({
+  total: Type.Integer(),
+  counts: Type.Object({
+    pending: Type.Integer(),
+    assigned: Type.Integer(),
+    running: Type.Integer(),
+    succeeded: Type.Integer(),
+    failed: Type.Integer(),
+    cancelled: Type.Integer(),
+  }),
+});
+/** How many tasks match a filter, in all and in each state. */
+export type TaskCounts = Static<typeof TaskCountsSchema>;
+
 export const AttemptOutcomeSchema = Type.Enum(ATTEMPT_OUTCOMES);
 
 const Position = Nullable(Type.Integer({ minimum: 0, maximum: 2 ** 31 - 1 }));
@@ -454,8 +468,19 @@ export const OptionalViewFieldsSchema = Type.Partial(
     workflowId: Type.String({ description: 'The workflow or array that the task belongs to' }),
     parentId: Type.String({
       description:
-        'If this workflow holds the children of a handler, this is the task that runs the handler',
+        'For a child, and for the workflow that holds the children of one call: the task whose handler has started them',
     }),
+    subtasks: Type.Object(
+      {
+        total: Type.Integer(),
+        ended: Type.Integer(),
+        failed: Type.Integer({ description: 'How many of the ended tasks have failed' }),
+      },
+      {
+        description:
+          "How far a workflow, array or parent has come. For a parent, it counts the children of the `runChildren` calls that have not ended. An array inside a workflow counts as one task. The counts can change while the task's revision stays the same",
+      },
+    ),
     serviceId: Type.String({
       ...PREVIEW,
       description:

@@ -4,7 +4,7 @@ import { type Static, Type } from 'typebox';
 import { PENDING_REASONS } from '../../model/queue.ts';
 import { INTERNAL } from '../../model/stability.ts';
 import { FINISHED_STATES } from '../../model/task.ts';
-import { MAX_WORKFLOW_TASKS, MEMBER_STATES } from '../../model/workflow.ts';
+import { MAX_WORKFLOW_TASKS } from '../../model/workflow.ts';
 import { Closed, Id, Labels, Nullable } from './common.ts';
 import { PAYLOAD_FIELDS } from './run.ts';
 import {
@@ -75,7 +75,12 @@ const Counts = {
 };
 
 export const WorkflowStateSchema = Type.Enum(['pending', 'running', ...FINISHED_STATES]);
-export const MemberStateSchema = Type.Enum(MEMBER_STATES);
+
+/** A filter by one of these states. */
+export const StateFilter = <State extends string>(states: readonly State[]) =>
+  Type.Unsafe<State | 'unfinished'>(
+    Type.Enum([...states, 'unfinished'], { description: '`unfinished` means pending or running' }),
+  );
 
 /** A workflow or an array. Times are milliseconds since 1970. */
 export const WorkflowViewSchema = Type.Object({
@@ -83,6 +88,12 @@ export const WorkflowViewSchema = Type.Object({
   state: WorkflowStateSchema,
   parent: Type.Optional(
     Nullable(Type.String({ description: 'The workflow that contains this array' })),
+  ),
+  parentId: Type.Optional(
+    Type.String({
+      description:
+        'If this workflow holds the children of a handler, this is the task that runs the handler',
+    }),
   ),
   size: Type.Integer({
     description:
@@ -182,6 +193,12 @@ export const WorkflowTaskSchema = Type.Object({
   ),
   queue: Nullable(Type.String()),
   handler: Nullable(Type.String()),
+  inputPreview: Type.Optional(
+    Type.String({
+      ...INTERNAL,
+      description: "The first 200 characters of the task's input. Only set if the task has failed",
+    }),
+  ),
   dependsOn: Type.Array(DependencyViewSchema),
   causedBy: CausedBy,
   error: Nullable(Type.String({ description: "The first 200 characters of the task's error" })),

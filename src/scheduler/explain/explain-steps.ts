@@ -4,14 +4,17 @@
  */
 
 import { listOpenChildren } from '../../cluster/queries/steps/history.ts';
+import { countSubtasks } from '../../cluster/queries/tasks/subtasks.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import { describeWaits, FOREVER } from '../../model/steps/history.ts';
 import type { OpenWait } from '../../model/steps/stored-history.ts';
 import { hasUndoBegun } from '../../model/steps/undo.ts';
 import type { Task } from '../../model/task.ts';
+import { formatSubtasks } from '../../model/tasks/subtasks.ts';
 import { shell } from '../../model/text/shell.ts';
 import type { ClusterTime } from '../../model/time.ts';
 import type { Explanation } from '../../protocol/schemas/tasks.ts';
+import type { ExplainContext } from './context.ts';
 
 const MAX_LISTED = 10;
 
@@ -55,7 +58,7 @@ export function describeUndo(task: Task): string[] {
 export function explainSuspension(
   state: ClusterState,
   task: Task,
-  { time }: { time(at: ClusterTime): string },
+  { time, canSee }: ExplainContext,
 ): Pick<Explanation, 'summary' | 'unblock' | 'waitsFor'> {
   const waitsFor = listOpenChildren(state, task)
     .slice(0, MAX_LISTED)
@@ -65,6 +68,8 @@ export function explainSuspension(
   const waits = state.histories.listWaits(task.id);
   const until = waits.reduce((first, wait) => Math.min(first, wait.until), FOREVER);
   const limit = until === FOREVER ? '' : `, at most until ${time(until)}`;
+  const children = countSubtasks(state, task, canSee);
+  const progress = children === null ? '' : ` Children: ${formatSubtasks(children)}.`;
 
   const toAdvice = ({ kind, name, workflowId }: OpenWait): string => {
     // No period follows these words, because a pasted period would become a part of the name.
@@ -77,7 +82,7 @@ export function explainSuspension(
   };
 
   return {
-    summary: `Suspended, and not using a worker slot. It waits for ${describeWaits(waits)}${limit}.`,
+    summary: `Suspended, and not using a worker slot. It waits for ${describeWaits(waits)}${limit}.${progress}`,
     unblock: waits.slice(0, MAX_LISTED).map(toAdvice),
     waitsFor,
   };

@@ -22,6 +22,7 @@ export const listParts: ListParts = () => [
           'e2e/browser/actions.long',
           'e2e/browser/causes.long',
           'e2e/browser/clicks.long',
+          'e2e/browser/jobs.long',
           'e2e/browser/outages.long',
         ]),
         tools: ['chromium'],

@@ -63,6 +63,7 @@ const CALLS: Record<string, readonly unknown[]> = {
   waitFor: ['a', WAIT],
   waitForLatest: ['a', WAIT],
   listTasks: [FILTER],
+  countTasks: [FILTER],
   getTaskPage: [FILTER],
   scanTasks: [FILTER],
   getErrorGroups: [FILTER, { maxTasks: 5 }],

@@ -19,7 +19,7 @@ import { ProgressBar } from '../text/progress-bar.ts';
 export interface FilterFlags {
   kind?: KindFilter;
   service?: string;
-  state?: TaskView['state'] | Condition;
+  state?: TaskView['state'] | Condition | 'unfinished';
   pendingReason?: PendingReason;
   node?: string;
   handler?: string;
@@ -47,7 +47,7 @@ export function addFilterOptions(command: Command, states: readonly TaskView['st
   const hasPending = states.includes('pending');
   command.addOption(
     new Option('--state <state>', 'only tasks in this state').choices(
-      hasPending ? [...states, ...CONDITIONS] : states,
+      hasPending ? [...states, 'unfinished', ...CONDITIONS] : states,
     ),
   );
   if (hasPending)

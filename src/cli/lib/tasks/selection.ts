@@ -110,6 +110,9 @@ export const createBulkCommand = <Flags extends SelectionFlags>(
         if (!hasFilter) return applyToIds(client, requested, action, flags);
 
         const filter = await resolveFilter(client, flags);
+        // A dry run must not list the running tasks if the action changes only pending ones.
+        if (filter.state === 'unfinished' && !action.states.includes('running'))
+          filter.state = 'pending';
         await applyToMatches(client, filter, action, flags);
       });
     });

@@ -1,4 +1,5 @@
 /** Formats tasks and nodes for people. */
+
 import type { Alert } from '../../../model/alert.ts';
 import { formatOtherOptions, TASK_ROWS } from '../../../model/options/task.ts';
 import { describeUndoState, getShownOutcome, UNDO_LABELS } from '../../../model/steps/undo.ts';
@@ -7,6 +8,7 @@ import { getCondition } from '../../../model/tasks/condition.ts';
 import { formatErrorChain } from '../../../model/tasks/error-text.ts';
 import { describePayload } from '../../../model/tasks/payload.ts';
 import { formatPreemptor } from '../../../model/tasks/preemption.ts';
+import { formatSubtasks } from '../../../model/tasks/subtasks.ts';
 import { pluralize } from '../../../model/text/counts.ts';
 import { shell } from '../../../model/text/shell.ts';
 import type { WallTime } from '../../../model/time.ts';
@@ -38,8 +40,17 @@ export const formatTaskTable = (tasks: readonly TaskView[], wallMs: WallTime): s
     ),
     numberColumn('EPOCH', (task) => (task.epoch === 0 ? '-' : String(task.epoch))),
     numberColumn('AGE', (task) => formatDuration(wallMs - task.submittedAt)),
-    column('RUN', (task) => formatRun(task.run), { shrinks: true, maxWidth: 200 }),
+    column('RUN', (task) => formatRun(task.run) + formatSubtasksNote(task), {
+      shrinks: true,
+      maxWidth: 200,
+    }),
   ]);
+
+/** The note is at the end of a row, because scripts read the columns by their position. */
+const formatSubtasksNote = (task: TaskView): string =>
+  task.subtasks ? ` (${nameSubtasks(task)}: ${formatSubtasks(task.subtasks)})` : '';
+
+const nameSubtasks = ({ kind }: TaskView): string => (kind === 'workflow' ? 'tasks' : 'children');
 
 /** The note after a task's state, such as ` (stuck)`. If several apply, the first one is shown. */
 function formatStateNote(task: TaskView): string {
@@ -170,6 +181,8 @@ function describeRetry({ retrying }: TaskView, wallMs: WallTime): Row[] {
 function describeRelations(task: TaskView): Row[] {
   const rows: Row[] = [];
   if (task.serviceId !== undefined) rows.push(['service', task.serviceId]);
+  if (task.parentId !== undefined) rows.push(['parent', task.parentId]);
+  if (task.subtasks !== undefined) rows.push([nameSubtasks(task), formatSubtasks(task.subtasks)]);
   if (task.workflowId !== undefined) rows.push(['workflow', task.workflowId]);
   if (task.dependsOn !== undefined) rows.push(['depends on', formatDependencies(task.dependsOn)]);
   if (task.causedBy !== undefined) rows.push(['caused by', task.causedBy]);

@@ -26,6 +26,8 @@ export interface TaskQuery {
   readonly state: TaskState | null;
   /** Only retrying tasks are wanted. This selects an index, and `matches` does not check it. */
   readonly isRetrying?: boolean;
+  /** Leaves out the workflows that hold the children of a handler. */
+  readonly omitChildren?: boolean;
   readonly nodeId: string | null;
   readonly handler: string | null;
   readonly queue: string | null;
@@ -76,6 +78,7 @@ export function matches(filter: TaskQuery, task: Task, read: TextReader): boolea
   const { unique } = task.own;
   if (!matchesKind(filter.kind, task.options.kind) || !canSee(filter.scope, task)) return false;
   if (filter.serviceId !== null && task.options.serviceId !== filter.serviceId) return false;
+  if (filter.omitChildren && task.own.links?.owner !== undefined) return false;
   if (state !== null && task.status.state !== state) return false;
   if (nodeId !== null && task.status.nodeId !== nodeId) return false;
   if (handler !== null && (run.type !== 'handler' || run.name !== handler)) return false;

@@ -67,6 +67,10 @@ export function countActiveMembers({ nodes, graph }: ClusterState): Map<TaskId, 
   return counts;
 }
 
+/** The graph counts the members of an unfinished workflow. A finished task has its own counts. */
+export const findTally = ({ graph }: ClusterState, workflow: Task) =>
+  graph.workflows.get(workflow.id)?.record ?? getTally(workflow);
+
 /**
  * The WorkflowView (src/protocol) of a task that stands for a workflow. `active` is the result of
  * `countActiveMembers`.
@@ -77,8 +81,7 @@ export function workflowView(state: ClusterState, task: Task, active: ReadonlyMa
   const { scheduleId, startedBy, submittedBy } = task.options;
 
   const workflow = workflowOf(task) as WorkflowSpec;
-  // The graph counts the members of an unfinished workflow. A finished task has its own counts.
-  const tally = state.graph.workflows.get(id)?.record ?? getTally(task);
+  const tally = findTally(state, task);
   const { succeeded, failed, cancelled, skipped, notRetried, causedBy } = tally;
   const size = workflowSize(workflow);
   const running = active.get(id) ?? 0;
@@ -89,6 +92,7 @@ export function workflowView(state: ClusterState, task: Task, active: ReadonlyMa
     state:
       task.status.state === 'pending' && pending < size ? ('running' as const) : task.status.state,
     parent: links?.parent ?? null,
+    ...(links?.owner && { parentId: links.owner }),
     size,
     counts: { pending, running, succeeded, failed, cancelled, skipped },
     array: workflow.array ?? null,

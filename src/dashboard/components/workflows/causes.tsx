@@ -1,9 +1,10 @@
 import type { WorkflowView } from '../../../protocol/schemas/workflows.ts';
 import { NO_POLLING, useQuery } from '../../hooks.ts';
 import { linkTo } from '../../router.ts';
+import { count } from '../../text.ts';
 import { ErrorView } from '../error-view.tsx';
-import { Explained, TaskExplanation } from '../explanation.tsx';
-import { shortName } from './stages.ts';
+import { Explained } from '../explanation.tsx';
+import { memberName } from './stages.ts';
 
 const POLL_MS = 3000;
 
@@ -12,11 +13,17 @@ interface Props {
 }
 
 const MemberLink = ({ workflow, id }: Props & { readonly id: string }) => (
-  <a href={linkTo(['tasks', id])}>{shortName(workflow.id, id)}</a>
+  <a href={linkTo(['tasks', id])}>{memberName(workflow, id)}</a>
 );
 
+interface CauseProps extends Props {
+  readonly id: string;
+  /** How many tasks have failed by themselves. */
+  readonly failed: number;
+}
+
 /** Shows the task that has caused, or will cause, the workflow to fail, with that task's error. */
-export function Cause({ workflow, id }: Props & { readonly id: string }) {
+export function Cause({ workflow, id, failed }: CauseProps) {
   const { response: task, error } = useQuery('getTask', { params: { id }, query: {} }, NO_POLLING);
   const isLoading = task === null && error === null;
   // A task that was retried after the graph was computed is no longer the cause.
@@ -34,6 +41,11 @@ export function Cause({ workflow, id }: Props & { readonly id: string }) {
         <MemberLink workflow={workflow} id={id} /> {hasFailed ? 'failed' : 'was cancelled'}{' '}
         {task?.nodeId != null && <small>on {task.nodeId}</small>}
       </h2>
+      {hasFailed && failed > 1 && (
+        <p>
+          <b>{count(failed)} tasks have failed in all.</b> Their errors may differ from this one.
+        </p>
+      )}
       {text && <ErrorView error={text} errors={task?.result?.errors ?? lastAttempt?.errors} />}
       {error !== null && <p class="quiet">Its details are not available: {error.message}</p>}
     </section>
@@ -56,7 +68,8 @@ export function Holdup({ workflow }: Props) {
           </>
         )}
       </h2>
-      {id === undefined ? <Explained {...response} /> : <TaskExplanation id={id} />}
+      {/* A second request for that task could find that the task has succeeded meanwhile. */}
+      <Explained {...response} />
     </section>
   );
 }

@@ -67,6 +67,14 @@ export const formatRunTime = ({ submittedAt, retriedAt, finishedAt }: WorkflowVi
 export const shortName = (workflowId: string, id: string): string =>
   id.startsWith(`${workflowId}:`) ? id.slice(workflowId.length + 1) : id;
 
+/** Like `shortName`, but an index gets a noun, so that `0 failed` cannot be read as a count. */
+export function memberName({ id: workflowId, array, parentId }: WorkflowView, id: string): string {
+  const name = shortName(workflowId, id);
+  if (!/^\d+$/.test(name)) return name;
+  if (array !== null) return `element ${name}`;
+  return `${parentId === undefined ? 'task' : 'child'} ${name}`;
+}
+
 /** A group is named after its first and last tasks, as in `resize-1 … resize-9`. */
 export function stageName(workflowId: string, { id, lastId }: WorkflowStage): string {
   const first = shortName(workflowId, id);

@@ -1,8 +1,10 @@
 import { useEffect, useState } from 'preact/hooks';
 import { getCondition } from '../../../model/tasks/condition.ts';
+import { summarizeError } from '../../../model/tasks/error-text.ts';
 import type { MemberState } from '../../../model/workflow.ts';
 import type { WorkflowTask } from '../../../protocol/schemas/workflows.ts';
-import { callApi } from '../../api.ts';
+import { formatMemberInput } from '../../../protocol/text/members.ts';
+import { callApi, keepIfMore } from '../../api.ts';
 import { linkTo } from '../../router.ts';
 import { clusterNow, duration } from '../../text.ts';
 import { ErrorMessage, NodeLink, State, TaskLink } from '../common.tsx';
@@ -74,24 +76,27 @@ function useMemberPage({ id, stage, size, state, total, counts }: ListProps) {
 
   useEffect(() => {
     let isCurrent = true;
+    const readPage = async (paging: { limit: number; cursor: string | undefined }) => {
+      const query = { state, stage, ...paging };
+      const page = await callApi('listWorkflowTasks', { params: { id }, query });
+      // The search ends when the user has left this list.
+      return [page.tasks, isCurrent ? page.cursor : null] as [WorkflowTask[], string | null];
+    };
+
     const read = async (): Promise<void> => {
       const tasks: WorkflowTask[] = [];
       let { cursor } = request;
       // A page ends early when the manager has searched for a while.
       do {
-        const query = {
-          state,
-          stage,
-          cursor: cursor ?? undefined,
-          limit: PAGE_SIZE - tasks.length,
-        };
-        const page = await callApi('listWorkflowTasks', { params: { id }, query });
-        if (!isCurrent) return;
-        tasks.push(...page.tasks);
+        const limit = PAGE_SIZE - tasks.length;
+        const [more, next] = await readPage({ limit, cursor: cursor ?? undefined });
+        tasks.push(...more);
         // Once all tasks in this state have been found, searching the rest would be in vain.
-        cursor = tasks.length < total ? page.cursor : null;
+        cursor = tasks.length < total ? next : null;
       } while (cursor !== null && tasks.length < PAGE_SIZE);
 
+      cursor = await keepIfMore(cursor, readPage, Number.POSITIVE_INFINITY);
+      if (!isCurrent) return;
       setFound({ tasks, cursor });
       setError(null);
     };
@@ -116,6 +121,7 @@ function MemberList(props: ListProps) {
   const { found, error, isFirstPage, mayBeOutdated, goToPage } = useMemberPage(props);
   if (found === null && error === null) return <p role="status">Searching…</p>;
 
+  const tasks = found?.tasks ?? [];
   return (
     <>
       <ErrorMessage error={error} />
@@ -125,7 +131,7 @@ function MemberList(props: ListProps) {
           period.
         </p>
       )}
-      <Table columns={listColumns(showsNodes)} rows={found?.tasks ?? []} keyOf={({ id }) => id} />
+      <Table columns={listColumns(tasks, showsNodes)} rows={tasks} keyOf={({ id }) => id} />
       <div class="flow-states">
         {(!isFirstPage || mayBeOutdated) && (
           <button type="button" onClick={() => goToPage(null)}>
@@ -142,7 +148,24 @@ function MemberList(props: ListProps) {
   );
 }
 
-const listColumns = (showsNodes: boolean): Column<WorkflowTask>[] => [
+const formatOwnError = ({ state, causedBy, error }: WorkflowTask): string =>
+  state === 'failed' && causedBy === null ? summarizeError(error ?? '') : '';
+
+const DETAILS: Column<WorkflowTask> = {
+  title: 'Input and error',
+  cellClass: 'flow-details',
+  cell: (task) => (
+    <>
+      <code>{formatMemberInput(task)}</code>
+      <p class="error">{formatOwnError(task)}</p>
+    </>
+  ),
+};
+
+const listColumns = (
+  tasks: readonly WorkflowTask[],
+  showsNodes: boolean,
+): Column<WorkflowTask>[] => [
   {
     title: 'Task',
     cell: ({ id, isArray, handler }) => (
@@ -154,6 +177,7 @@ const listColumns = (showsNodes: boolean): Column<WorkflowTask>[] => [
       </>
     ),
   },
+  ...(tasks.some((task) => formatMemberInput(task) || formatOwnError(task)) ? [DETAILS] : []),
   {
     title: 'State',
     class: 'wide',

@@ -6,6 +6,7 @@ import { ErrorView } from '../../components/error-view.tsx';
 import { linkTo } from '../../router.ts';
 import { count } from '../../text.ts';
 import type { Filter } from '../tasks/filter.ts';
+import { Samples } from './samples.tsx';
 import { type Axis, Trend } from './trend.tsx';
 
 const MAX_NAMED = 3;
@@ -80,6 +81,7 @@ function ErrorDetails({ group }: { readonly group: ErrorGroup }) {
   return (
     <div class="body">
       <ErrorView error={error} errors={group.errors} code={code} />
+      <Samples samples={group.samples} />
       {hasOutput && (
         <details>
           <summary>Last output</summary>

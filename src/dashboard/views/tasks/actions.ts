@@ -14,7 +14,7 @@ import { type Caller, toRights } from '../../rights.ts';
 import { clusterNow } from '../../text.ts';
 import { isRejectedRepeat, write } from '../../write.ts';
 import { isDelayed, isWorkflow, runOf } from './facts.ts';
-import type { Filter } from './filter.ts';
+import { type Filter, includesState } from './filter.ts';
 
 export type BulkRequest = Pick<BodyOf<'cancelTasks'>, 'filter' | 'dryRun' | 'cursor'>;
 
@@ -162,7 +162,7 @@ const narrowState = (action: TaskAction, filter: Filter): Filter[] =>
 
 /** Whether a task can both be in the list and match the filter. */
 function overlaps(list: TaskAction['lists'][number], filter: Filter): boolean {
-  if (filter.state !== undefined && filter.state !== list.state) return false;
+  if (!includesState(filter.state, list.state)) return false;
   if (list.pendingReason === undefined || filter.pendingReason === undefined) return true;
   return filter.pendingReason === list.pendingReason;
 }

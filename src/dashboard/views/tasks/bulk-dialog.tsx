@@ -7,6 +7,7 @@ import { Dialog } from '../../components/form.tsx';
 import { withoutOverride } from '../../components/workflows/rollback-choice.tsx';
 import { count } from '../../text.ts';
 import { UnknownOutcome } from '../../write.ts';
+import { Samples } from '../failures/samples.tsx';
 import { CANCEL, RUN_NOW, type TaskAction } from './actions.ts';
 import { type BulkOptions, type Plan, type Progress, planAction } from './bulk.ts';
 import { FILTER_TITLES, type Filter, type FilterName } from './filter.ts';
@@ -25,8 +26,8 @@ type Phase =
     };
 
 interface BulkProps extends BulkOptions {
-  /** An error of the filter's error group, which says more than the group's fingerprint. */
-  readonly sampleError: string | null;
+  /** Errors of the filter's error group, which say more than the group's fingerprint. */
+  readonly samples: readonly string[];
   readonly onClose: (hasRun: boolean) => void;
 }
 
@@ -42,7 +43,7 @@ const countChanges = ({ total, leftOut }: Plan): number => total - leftOut.rejec
 
 /** Finds the tasks, asks for confirmation, shows the progress, and reports what has happened. */
 export function BulkDialog(props: BulkProps) {
-  const { action, rows, filter, sampleError, onClose } = props;
+  const { action, rows, filter, samples, onClose } = props;
   const [phase, setPhase] = useState<Phase>({ name: 'search', found: 0, error: null });
   const [controller] = useState(() => new AbortController());
   const dialog = useRef<HTMLDialogElement>(null);
@@ -87,6 +88,7 @@ export function BulkDialog(props: BulkProps) {
   const total = phase.name === 'search' ? null : countChanges(phase.plan);
   const title = formatTitle(action, total === null ? 'tasks' : pluralize(total, 'task'));
   const hasStarted = 'progress' in phase;
+  const isWholeGroup = rows === null && filter.fingerprint !== undefined;
   const leave = (): void => (phase.name === 'run' ? controller.abort() : dialog.current?.close());
 
   return (
@@ -104,9 +106,10 @@ export function BulkDialog(props: BulkProps) {
         <Confirmation
           action={action}
           plan={phase.plan}
-          selection={rows === null ? describeFilter(filter, sampleError) : null}
+          selection={rows === null ? describeFilter(filter, samples[0] ?? null) : null}
         />
       )}
+      {phase.name === 'confirm' && isWholeGroup && <Samples samples={samples} />}
       {hasStarted && <Report action={action} {...phase} />}
       <div class="buttons">
         {phase.name === 'confirm' && total !== 0 && (

@@ -53,6 +53,7 @@ function getLinks(task: TaskView) {
     Queue: task.kind === 'job' ? link('queues', queue) : queue,
     Handler: filterLink({ handler }, handler),
     Node: link('nodes', task.nodeId),
+    Parent: link('tasks', task.parentId),
     Workflow: link('workflows', task.workflowId),
     Schedule: link('schedules', task.scheduleId),
     'Started by hand': task.startedBy && `by ${task.startedBy}`,

@@ -94,6 +94,7 @@ const KIND_TITLES: { readonly [Name in KindFilter]: string } = {
 };
 const STATE_TITLES = {
   '': 'all',
+  unfinished: 'unfinished',
   retrying: 'retrying',
   delayed: 'delayed',
   backlog: 'backlog',

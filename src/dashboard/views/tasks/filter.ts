@@ -3,7 +3,7 @@
 import { isId } from '../../../model/ids.ts';
 import { PENDING_REASONS } from '../../../model/queue.ts';
 import { UNDO_STATES } from '../../../model/steps/undo.ts';
-import { TASK_STATES } from '../../../model/task.ts';
+import { FINISHED, TASK_STATES, type TaskState } from '../../../model/task.ts';
 import { CONDITIONS, isCondition } from '../../../model/tasks/condition.ts';
 import { isFingerprint } from '../../../model/tasks/error-groups.ts';
 import { KIND_FILTERS } from '../../../model/tasks/kind.ts';
@@ -41,6 +41,10 @@ export function readFilter({ cursor: _, ...query }: Query): Filter {
   const filter = Object.fromEntries(Object.entries(query).filter(([, value]) => value !== ''));
   return 'pendingReason' in filter ? { state: 'pending', ...filter } : filter;
 }
+
+/** Whether a filter with the state `wanted` selects the tasks in `state`. */
+export const includesState = (wanted: string | undefined, state: string): boolean =>
+  wanted === 'unfinished' ? !FINISHED.has(state as TaskState) : (wanted ?? state) === state;
 
 /** Captures a day, an optional time and an optional offset, as in `2026-12-24 18:00+01:00`. */
 const DATE = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?)(Z|[+-]\d\d:\d\d)?)?$/;
@@ -96,7 +100,7 @@ const TIME: Rule = [
 const RULES: { readonly [Name in FilterName]: Rule } = {
   kind: oneOf(KIND_FILTERS),
   serviceId: NAME,
-  state: oneOf([...TASK_STATES, ...CONDITIONS]),
+  state: oneOf([...TASK_STATES, 'unfinished', ...CONDITIONS]),
   pendingReason: oneOf(PENDING_REASONS),
   text: atMost(256),
   matchCase: oneOf(['yes']),
@@ -141,7 +145,7 @@ export function findFilterError(filter: Filter): FilterError | null {
   }
 
   const { state, pendingReason, since, until } = filter;
-  const selectsPendingTasks = state === 'pending' || isCondition(state);
+  const selectsPendingTasks = state === 'pending' || state === 'unfinished' || isCondition(state);
   if (pendingReason !== undefined && !selectsPendingTasks)
     return { name: 'pendingReason', message: 'Only pending tasks have a pending reason.' };
 

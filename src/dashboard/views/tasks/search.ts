@@ -1,7 +1,7 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
 import type { ResponseOf } from '../../../protocol/http.ts';
 import type { TaskView } from '../../../protocol/schemas/tasks.ts';
-import { type ApiError, type ApiInput, callApi, sleep } from '../../api.ts';
+import { type ApiError, type ApiInput, callApi, keepIfMore, sleep } from '../../api.ts';
 import { untilVisible } from '../../hooks.ts';
 import { type Filter, toApiQuery } from './filter.ts';
 
@@ -51,10 +51,19 @@ async function* fillPage(
   const getPaging = () => ({ order: 'newest' as const, limit: PAGE_SIZE - found.size, cursor });
   for await (const page of scanTasks(filter, getPaging, signal)) {
     for (const task of page.tasks) found.set(task.id, task);
-    yield { ...page, tasks: [...found.values()] };
-    if (found.size === PAGE_SIZE) return;
+    const isFull = found.size === PAGE_SIZE;
+    const next = isFull ? await findNextCursor(filter, page.cursor) : page.cursor;
+    yield { ...page, tasks: [...found.values()], cursor: next };
+    if (isFull) return;
   }
 }
+
+const findNextCursor = (filter: Filter, cursor: string | null): Promise<string | null> =>
+  keepIfMore(cursor, async (paging) => {
+    const query = { ...toApiQuery(filter), order: 'newest' as const, ...paging };
+    const page = await callApi('listTasks', { query });
+    return [page.tasks, page.cursor];
+  });
 
 export interface TaskList {
   /** Null before the first response. */

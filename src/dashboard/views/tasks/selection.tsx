@@ -1,4 +1,6 @@
 import { useState } from 'preact/hooks';
+import { pickSamples } from '../../../model/tasks/error-groups.ts';
+import { summarizeError } from '../../../model/tasks/error-text.ts';
 import type { TaskView } from '../../../protocol/schemas/tasks.ts';
 import { ActionButton } from '../../components/action-button.tsx';
 import type { Caller } from '../../rights.ts';
@@ -66,7 +68,7 @@ export function SelectionBar({
         <BulkDialog
           action={action}
           rows={rows}
-          sampleError={tasks[0] === undefined ? null : errorOf(tasks[0])}
+          samples={pickSamples(tasks.flatMap((task) => errorOf(task) ?? []).map(summarizeError))}
           filter={filter}
           caller={caller}
           onClose={(hasRun) => {

@@ -2,7 +2,7 @@ import { type Condition, countCondition, isCondition } from '../../../model/task
 import type { Overview } from '../../../protocol/schemas/overview.ts';
 import { countConditions } from '../../conditions.ts';
 import { useQuery } from '../../hooks.ts';
-import type { Filter } from './filter.ts';
+import { type Filter, includesState } from './filter.ts';
 
 const POLL_MS = 3000;
 
@@ -10,10 +10,15 @@ const POLL_MS = 3000;
 export type CountTasks = (state?: string, pendingReason?: string) => number | null;
 
 /** The managers count only jobs, and only by their queue, state and pending reason. */
-function hasCounters({ kind = 'job', ...others }: Filter): boolean {
+export function hasCounters({ kind = 'job', ...others }: Filter): boolean {
   const countedBy = ['queue', 'state', 'pendingReason'];
   return kind === 'job' && Object.keys(others).every((name) => countedBy.includes(name));
 }
+
+const sumStates = (counts: Readonly<Record<string, number>>, wanted?: string): number =>
+  Object.entries(counts)
+    .filter(([state]) => includesState(wanted, state))
+    .reduce((sum, [, tasks]) => sum + tasks, 0);
 
 /**
  * Returns a function that counts, for any state, the tasks that match the rest of the filter. Pass
@@ -40,8 +45,6 @@ export function useTaskCounts(filter: Filter | null, { cluster, queues }: Overvi
     // `state` can also be a condition of unfinished tasks, such as `delayed` or `retrying`.
     if (isCondition(state)) return pendingReason === undefined ? countIn(state) : null;
     if (pendingReason !== undefined) return byReason[pendingReason] ?? null;
-    return Object.entries(byState)
-      .filter(([name]) => state === undefined || name === state)
-      .reduce((sum, [, tasks]) => sum + tasks, 0);
+    return sumStates(byState, state);
   };
 }

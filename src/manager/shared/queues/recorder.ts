@@ -16,7 +16,7 @@ import type {
   Throughput,
   ThroughputRange,
 } from '../../../protocol/schemas/overview.ts';
-import type { QueueActivityView } from '../../../protocol/schemas/queues.ts';
+import type { QueueActivityView, QueueView } from '../../../protocol/schemas/queues.ts';
 import { NodeTimes } from '../times/node-times.ts';
 import { QueueTimes } from '../times/queue-times.ts';
 import { FAILING_WINDOW_MS, FailureTrend } from './failure-trend.ts';
@@ -42,6 +42,8 @@ export const RANGES = {
 /** The last five minutes, for the rates of a queue. */
 const RECENT: Range = { ...RANGES['1h'], intervals: 5 };
 const FAILING: Range = { intervalMs: SAMPLE_MS, intervals: FAILING_WINDOW_MS / SAMPLE_MS };
+/** The same five minutes in periods, which show when a backlog began. */
+const BUSY: Range = { intervalMs: SAMPLE_MS, intervals: 30 };
 /** A rate over a shorter time would be mostly chance. */
 const MIN_RATE_WINDOW_MS = 5000;
 
@@ -240,6 +242,46 @@ export class QueueRecorder {
       meanWaitMs: mean(sum.waitedMs, started),
       maxWaitMs: started === 0 ? null : Math.round(sum.maxWaitMs),
     };
+  }
+
+  /**
+   * When the queue's due and running tasks will have ended. The result is empty if the queue has no
+   * backlog, if it is stopped, or if no task has ended since it became busy.
+   */
+  estimateEnd(queue: QueueView, nowMs: ClusterTime): Pick<QueueView, 'estimate'> {
+    const { name, backlog, pendingReasons, counts, postponedUntil, bottleneck } = queue;
+    const waiting = backlog - pendingReasons.paused - pendingReasons.noSuchNode;
+    const isStopped = postponedUntil !== null || bottleneck?.quotaSpentUntil !== undefined;
+    if (waiting <= 0 || isStopped) return {};
+
+    const { since, ended } = this.#measureBusyTime(name, nowMs);
+    const windowMs = nowMs - since;
+    if (ended === 0 || windowMs < MIN_RATE_WINDOW_MS) return {};
+
+    const left = waiting + counts.assigned + counts.running;
+    const perMinute = Math.round((ended * 600_000) / windowMs) / 10;
+    return { estimate: { perMinute, remainingMs: Math.round((left * windowMs) / ended) } };
+  }
+
+  /**
+   * Counts the tasks that have ended since the queue began to work on its current backlog. The
+   * period in which the work began is left out, because the queue was idle for an unknown part of it.
+   */
+  #measureBusyTime(name: string, nowMs: ClusterTime): { since: number; ended: number } {
+    let since: number | null = null;
+    let ended = 0;
+    for (const { endAt, buckets } of this.#listIntervals(BUSY, nowMs).intervals) {
+      const period = createFigures();
+      const isKnown = addQueue(period, buckets, name);
+      const isSampled = endAt <= this.#openedAt;
+
+      if (!isKnown || (isSampled && period.backlog === 0)) {
+        since = null;
+        ended = 0;
+      } else if (since !== null) ended += period.succeeded + period.failed;
+      else if (period.started + period.ran > 0) since = endAt;
+    }
+    return { since: since ?? nowMs, ended };
   }
 
   /** How many jobs of a scope finished in each interval. */

@@ -117,6 +117,7 @@ const CASES: Partial<Record<RouteName, readonly Request[]>> = {
     ...forEachName((queue) => ({ olderThan: 0, queue })),
   ],
   listFailures: PLAIN,
+  countTasks: PLAIN,
 
   submitWorkflow: withBodies(...TASKS.map((task) => ({ tasks: [{ ...task, id: 'member' }] }))),
   listWorkflows: PLAIN,

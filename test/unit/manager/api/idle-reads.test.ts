@@ -93,6 +93,7 @@ const getRequests = (
   getOverview: eachConsistency((query) => sim.call(manager, 'getOverview', { query })),
   getThroughput: eachConsistency((query) => sim.call(manager, 'getThroughput', { query })),
   getUsage: [() => sim.call(manager, 'getUsage', {})],
+  countTasks: eachConsistency((query) => sim.call(manager, 'countTasks', { query })),
   listFailures: eachConsistency((query) => sim.call(manager, 'listFailures', { query })),
   listNodes: eachConsistency((query) => sim.call(manager, 'listNodes', { query })),
   getNode: eachConsistency((query) =>

@@ -92,6 +92,7 @@ function toGroup(task: FailureView, finishedAt: WallTime): ErrorGroup {
     what,
     kind: task.kind === 'instance' ? task.kind : (task.run as Run).type,
     sample: summary,
+    samples: [summary],
     stack: text,
     errors,
     output,

@@ -16,6 +16,12 @@ const STATUS = String.raw`([45]\d\d)(?![\w/-]|[.,]\d| ?(?:ms|s|[kmg]?i?b|bytes|r
 const STATUS_PATTERNS = [
   // status code 503, responded with 429
   String.raw`\b(?:http(?:/[\d.]+)?|status(?:[ _]?code)?|code|error|responded|response|replied|answered|returned|received|got|failed)(?: with| was| an?)?["':= ([]{1,3}${STATUS}`,
+  // SMTP 421 try later, FTP server said: 530
+  String.raw`\b(?:e?smtps?|lmtp|ftps?)(?: (?:server|reply|replies|said|says))*["':= ([]{1,3}${STATUS}`,
+  // refused: 550-5.1.1 no such user. The second number is a mail server's enhanced status code.
+  String.raw`\b([45]\d\d)[ -]#?[45]\.\d{1,3}\.\d{1,3}\b`,
+  // (421, b'try later'), from Python's smtplib
+  String.raw`\(([45]\d\d), b['"]`,
   // GET /orders -> 404
   String.raw`\b(?:https?://|(?:GET|POST|PUT|PATCH|DELETE) /)\S* (?:[-=]>|→|-)? ?${STATUS}`,
   // 502: no upstream
@@ -33,7 +39,7 @@ const PHRASE = new RegExp(
   String.raw`(?:^|: |\b[45]\d\d\W{1,3})(${[...STATUS_BY_PHRASE.keys()].join('|')})(?! [a-z]|\w)`,
 );
 
-/** The HTTP status that a message names. A number counts only beside a word such as `status`. */
+/** The HTTP or SMTP status in a message. A number counts only beside a word such as `status`. */
 export function findStatus(message: string): number | null {
   const text = message.slice(0, MAX_CHARS);
   for (const pattern of STATUS_PATTERNS) {

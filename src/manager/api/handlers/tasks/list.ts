@@ -104,6 +104,8 @@ export interface TaskPageOptions {
   /** If given, this function receives the matching tasks, and the page stays empty. */
   readonly visit?: (task: Task) => void;
   readonly onlyUnfinished?: boolean;
+  /** Ends the list at the first pack that has no task with a higher `finishedSeq`. */
+  readonly finishedAfter?: number;
   /**
    * Only the failed tasks of this error group, or the retrying ones if the filter asks for those.
    */
@@ -460,12 +462,12 @@ class FinishedScan {
 
   addNextPack(state: ClusterState): 'added' | 'pageFull' | 'noPackLeft' {
     const { finished } = state;
-    const { filter } = this.#page.options;
+    const { filter, finishedAfter = 0 } = this.#page.options;
     const beginsAtNewest = this.#isNewestFirst && this.lastSeq === START_SEQ;
     const nextSeq = beginsAtNewest ? state.finishedSeq : this.lastSeq + this.#step;
 
     const head = findHead(finished, nextSeq, this.#step);
-    if (head === null) return 'noPackLeft';
+    if (head === null || head.last <= finishedAfter) return 'noPackLeft';
     const isBeyondPeriod = this.#isNewestFirst
       ? head.untilMs < filter.sinceMs
       : head.fromMs > filter.untilMs;

@@ -29,6 +29,7 @@ import { proposeForRevision, proposeOne, proposeOrThrow, requireSuccess } from '
 import { DEFAULT_PAGE_SIZE, requireTask, untilConsistent } from '../read-consistency.ts';
 import { findRecordedCall, identifyCall } from '../repeated-calls.ts';
 import { toCancelReason } from './cancel-reason.ts';
+import { countHandlers } from './count.ts';
 import { taskFilter } from './filter.ts';
 import { createListSource, readTaskPage, type TaskPageOptions } from './list.ts';
 import { rerunTask } from './rerun.ts';
@@ -48,6 +49,7 @@ const formatTime = (at: WallTime): string =>
 export const taskHandlers = (options: HandlersOptions) => ({
   ...submitHandlers(options),
   ...readHandlers(options),
+  ...countHandlers(options),
   ...changeHandlers(options),
   ...retryHandlers(options),
   ...stepHandlers(options),

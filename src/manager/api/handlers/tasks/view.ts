@@ -5,10 +5,18 @@
 
 import { taskWithDates } from '../../../../cluster/queries/dates.ts';
 import { findRetryCause } from '../../../../cluster/queries/tasks/retrying.ts';
+import { countSubtasks } from '../../../../cluster/queries/tasks/subtasks.ts';
 import { findTask, type TaskSnapshot, taskView } from '../../../../cluster/queries/views.ts';
+import { findTaskOrRemains } from '../../../../cluster/queries/workflows/workflows.ts';
 import { isRetrying } from '../../../../cluster/state/queues/retrying.ts';
 import { findDenial } from '../../../../model/access/permissions.ts';
-import { inScope, scopeOf } from '../../../../model/access/scope.ts';
+import {
+  canSee,
+  EVERYTHING,
+  inScope,
+  type Scope,
+  scopeOf,
+} from '../../../../model/access/scope.ts';
 import { toWallTime } from '../../../../model/dates.ts';
 import { taskId as toTaskId } from '../../../../model/ids.ts';
 import type { PendingReason } from '../../../../model/queue.ts';
@@ -62,14 +70,29 @@ export function toTaskView(
   }
 
   // Hide the preempting task if it belongs to another team.
-  if (view.preemption?.by && !inScope(scopeOf(caller), view.preemption.by.queue))
+  const scope = scopeOf(caller);
+  if (view.preemption?.by && !inScope(scope, view.preemption.by.queue))
     view.preemption = { ...view.preemption, by: null };
+  if (view.kind === 'job' && view.parentId && !mayName(replica, scope, view.parentId))
+    delete view.parentId;
 
   // Whether the caller may change a workflow depends on what its members run. The view does not
   // include that, so a client could not work out `canChange` itself.
   const workflow = view.kind === 'workflow' ? findTask(state, id, lookup) : null;
   if (workflow) view.canChange = findDenial(caller ?? null, workflow) === null;
+
+  const mayWaitForChildren = view.finishedAt === null && state.histories.children.has(id);
+  const whole = workflow ?? (mayWaitForChildren ? state.tasks.get(id) : undefined);
+  const subtasks = whole && countSubtasks(state, whole, (queue) => inScope(scope, queue));
+  if (subtasks) view.subtasks = subtasks;
   return view;
+}
+
+/** An id can contain a customer's data, so the id of another team's task stays hidden. */
+function mayName({ state, finished: lookup }: Replica, scope: Scope, id: string): boolean {
+  if (scope === EVERYTHING) return true;
+  const task = findTaskOrRemains({ state, lookup }, toTaskId(id));
+  return task !== null && canSee(scope, task);
 }
 
 /** Like `toTaskView`, for a task whose texts and payloads have yet to be read. */

@@ -44,6 +44,7 @@ import { createListSource, readTaskPage } from '../tasks/list.ts';
 import { hasEmptyLog } from '../tasks/log-chunks.ts';
 import { submitSpec } from '../tasks/submit.ts';
 import { WorkflowGraphs } from './graphs.ts';
+import { previewInput } from './input-preview.ts';
 import { locateRejection, toWorkflowSpec } from './spec.ts';
 
 const MAX_RESULTS = 1000;
@@ -52,6 +53,9 @@ const MAX_PAGE_BYTES = 1 << 20;
 const MAX_PAGE_MS = 20;
 
 type MemberFilter = (task: Task | null, view: ReturnType<typeof memberView>) => boolean;
+
+const matchesState = (state: string, wanted: string): boolean =>
+  wanted === 'unfinished' ? state === 'pending' || state === 'running' : state === wanted;
 
 export function workflowHandlers(options: HandlersOptions) {
   const { replica, config, clock, random } = options;
@@ -109,7 +113,7 @@ export function workflowHandlers(options: HandlersOptions) {
 
     const { state } = replica;
     const active = countActiveMembers(state);
-    return (task, view) => getCountedState(state, task, view, active) === wanted;
+    return (task, view) => matchesState(getCountedState(state, task, view, active), wanted);
   }
 
   return implement({
@@ -132,14 +136,15 @@ export function workflowHandlers(options: HandlersOptions) {
     },
 
     listWorkflows: async (
-      { query: { cursor, limit, consistency, state, ...rest } },
+      { query: { cursor, limit, consistency, state, omitChildren = false, ...rest } },
       { caller },
     ) => {
       await untilConsistent(replica, consistency);
 
       const { clockSegments, queuedSeq } = replica.state;
       // The task of a workflow is pending until its end.
-      const taskState = state && { state: state === 'running' ? ('pending' as const) : state };
+      const isPending = state === 'running' || state === 'unfinished';
+      const taskState = state && { state: isPending ? ('pending' as const) : state };
       const filter = taskFilter(
         { ...rest, ...taskState, kind: 'workflow' },
         clockSegments,
@@ -147,7 +152,7 @@ export function workflowHandlers(options: HandlersOptions) {
       );
       const { tasks, next } = await readTaskPage(
         listSource,
-        { filter, limit: limit ?? DEFAULT_PAGE_SIZE, order: 'newest' },
+        { filter: { ...filter, omitChildren }, limit: limit ?? DEFAULT_PAGE_SIZE, order: 'newest' },
         parseCursor(replica, cursor),
         queuedSeq,
       );
@@ -157,7 +162,7 @@ export function workflowHandlers(options: HandlersOptions) {
         workflows: tasks
           .flatMap(({ id }) => findWorkflow(id, caller) ?? [])
           .map((task) => toView(task, active))
-          .filter((view) => state === undefined || view.state === state),
+          .filter((view) => state === undefined || matchesState(view.state, state)),
         cursor: formatCursor(replica, next),
       };
     },
@@ -200,8 +205,10 @@ export function workflowHandlers(options: HandlersOptions) {
           if (!isInState(task, view)) return null;
 
           const pendingReason = getPendingReason(task);
+          const inputPreview = previewInput(replica, owner, index, task);
           return {
             ...view,
+            ...(inputPreview !== null && { inputPreview }),
             ...(pendingReason && { pendingReason }),
             ...(isRetrying(state, id) && { retrying: true as const }),
             ...(task !== null && hasEmptyLog(task) && { hasEmptyLog: true as const }),

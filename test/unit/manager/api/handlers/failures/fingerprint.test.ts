@@ -138,7 +138,18 @@ t.test('a number is a status only where the message says so', async (t) => {
     t.equal(findStatus(text), 429, text);
 
   for (const text of [
+    'SMTP 421 try later',
+    'smtp: 421 try later',
+    'the SMTP server said: 421',
+    'refused: 421-4.7.0 try later',
+    "(421, b'try later')",
+  ])
+    t.equal(findStatus(text), 421, text);
+
+  for (const text of [
     'order 404 not found',
+    'SMTP timeout after 500 ms',
+    'smtp.example.com:587 is down',
     'failed with 500 rows',
     'code 4040',
     'Conflict of names',

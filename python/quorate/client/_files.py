@@ -12,6 +12,7 @@ import tarfile
 import warnings
 from collections.abc import Callable, Sequence
 from pathlib import Path
+from typing import Any
 
 from .._errors import QuorateError
 from ._ignored import IgnoreRules
@@ -105,15 +106,17 @@ def _compress(files: dict[str, Path]) -> bytes:
     if sum(source.lstat().st_size for source in files.values()) > _MAX_UNPACKED_BYTES:
         raise _too_large(files, "have more than 1 GiB")
 
-    packed = io.BytesIO()
-    with gzip.GzipFile(fileobj=packed, mode="wb", compresslevel=6, mtime=0) as compressor:
-        with tarfile.open(fileobj=compressor, mode="w", encoding="utf-8") as tar:
-            for path in sorted(files):
-                if packed.tell() <= _MAX_ARCHIVE_BYTES:
-                    _add_entry(tar, path, files[path])
+    class BoundedBuffer(io.BytesIO):
+        def write(self, data: Any) -> int:
+            if self.tell() + len(data) > _MAX_ARCHIVE_BYTES:
+                raise _too_large(files, "have more than 8 MiB when packed")
+            return super().write(data)
 
-    if packed.tell() > _MAX_ARCHIVE_BYTES:
-        raise _too_large(files, "have more than 8 MiB when packed")
+    packed = BoundedBuffer()
+    compressor = gzip.GzipFile(fileobj=packed, mode="wb", compresslevel=6, mtime=0)
+    with compressor, tarfile.open(fileobj=compressor, mode="w", encoding="utf-8") as tar:
+        for path in sorted(files):
+            _add_entry(tar, path, files[path])
     return packed.getvalue()
 
 
@@ -157,4 +160,6 @@ def _too_large(files: dict[str, Path], problem: str) -> QuorateError:
 
     largest = ", ".join(f"{name} ({size / 2**20:.1f} MiB)" for name, size in sizes.most_common(5) if size)
     advice = "Send fewer paths or let git ignore some, and keep large data in a volume or a store"
-    return QuorateError(f"the files to send {problem}. The largest are {largest}. {advice}", code="bodyTooLarge")
+    return QuorateError(
+        f"the files to send {problem}. The largest are {largest}. {advice}", code="bodyTooLarge"
+    )

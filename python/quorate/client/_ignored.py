@@ -44,7 +44,9 @@ class IgnoreRules(NamedTuple):
 
     def is_ignored(self, path: Path, is_directory: bool) -> bool:
         for directory, regex, is_negated, needs_directory in reversed(self.patterns):
-            if (is_directory or not needs_directory) and regex.fullmatch(path.relative_to(directory).as_posix()):
+            if (is_directory or not needs_directory) and regex.fullmatch(
+                path.relative_to(directory).as_posix()
+            ):
                 return not is_negated
         return path in (self.listed or ())
 
@@ -70,7 +72,9 @@ def _read_patterns(directory: Path) -> list[_Pattern]:
     text = file.read_text("utf-8-sig", "replace") if file.exists() else ""
     lines = [re.sub(r"(?<!\\) +$", "", line) for line in text.split("\n")]
     return [
-        _Pattern(directory, _to_regex(line.removeprefix("!").removesuffix("/")), line[0] == "!", line[-1] == "/")
+        _Pattern(
+            directory, _to_regex(line.removeprefix("!").removesuffix("/")), line[0] == "!", line[-1] == "/"
+        )
         for line in lines
         if line and line[0] != "#"
     ]

@@ -55,7 +55,7 @@ t.test('the next attempt takes over the fetch of one that is stopped', async (t)
   const stop = new AbortController();
   const [first, second] = [countBytes(SILENT_EPOCH, stop.signal), countBytes(2)];
   stop.abort();
-  await t.rejects(first);
+  await t.rejects(first, { message: /aborted/ });
   t.equal(await second, 5);
 });
 

@@ -228,7 +228,7 @@ for (const allowFailure of [true, false])
       });
 
       await outcomeAfter('1m');
-      await client.retry(failedId);
+      await client.retry(failedId, { afterRollback: !allowFailure });
       t.equal(await outcomeAfter('2h'), null);
       // The replay still sees the failure of child 1, although that child was retried meanwhile.
       t.same(log, Array(2).fill([1, true, 'no', { nonRetryable: true, reason: 'funds' }]));

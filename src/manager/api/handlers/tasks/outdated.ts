@@ -4,10 +4,14 @@
  * of them if a fourth task has saved the price 4, even if retention has removed that task since.
  */
 
+import { listReopenedChildren } from '../../../../cluster/commands/steps/manual-retry.ts';
+import { findChildren } from '../../../../cluster/queries/steps/history.ts';
 import { isOlderThan } from '../../../../cluster/queries/tasks/retention.ts';
+import type { Reader } from '../../../../cluster/queries/workflows/workflows.ts';
 import {
   findFirstSeqSince,
   findHead,
+  findSlot,
   OR_NEWER,
   readPack,
 } from '../../../../cluster/state/tasks/finished.ts';
@@ -18,7 +22,7 @@ import { schedulingQueueOf } from '../../../../model/queue.ts';
 import type { Task } from '../../../../model/task.ts';
 import type { ClusterTime } from '../../../../model/time.ts';
 import { hasRule } from '../../../../model/versions.ts';
-import { getEnding } from '../../../../model/workflow.ts';
+import { getEnding, hasOwnEnding, workflowOf } from '../../../../model/workflow.ts';
 import type { Replica } from '../../../replica/replica.ts';
 import { getClusterFlags } from '../../../shared/cluster-flags.ts';
 
@@ -52,6 +56,23 @@ const isNewer = (a: Submit, b: Submit): boolean =>
   (a.revision - b.revision ||
     Number(b.wasReplaced) - Number(a.wasReplaced) ||
     a.queuedSeq - b.queuedSeq) > 0;
+
+/** The failed and cancelled members or children of a task that may have a key which replaces others. */
+export function listKeyedBelow(reader: Reader, task: Task): Task[] {
+  const childrenIds = task.status.finishedAt === null ? [] : listReopenedChildren(reader, task);
+  const workflows = [task, ...childrenIds.flatMap((id) => findChildren(reader, task, id) ?? [])];
+
+  const memberIds = workflows.flatMap((workflow) =>
+    // The key of an array belongs to the array, and not to its elements.
+    (workflowOf(workflow)?.names ?? []).map((name) => `${workflow.id}:${name}` as TaskId),
+  );
+  return memberIds.flatMap((id) => {
+    const slot = findSlot(reader.state.finished, id, reader.lookup);
+    if (slot === null || slot.state === 'succeeded' || !slot.mayReplaceOthers) return [];
+    // A member that has never had its turn is not the reason for the retry.
+    return hasOwnEnding(slot.getTask()) && !slot.isDeleted ? slot.getTask() : [];
+  });
+}
 
 /** Finds the tasks that a newer task with the same key has made outdated. */
 export class OutdatedTasks {

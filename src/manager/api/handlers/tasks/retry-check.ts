@@ -6,8 +6,10 @@
  * - Its parent has given up on it (cluster/commands/steps/abandoned-children.ts).
  * - A newer task with its unique key has taken its place (outdated.ts).
  *
- * The same goes for the workflows and parents above the task, which are its *lineage*. The check has
- * three steps: `add` each task, `search` the finished tasks, and then ask `findRefusal`. `apply`
+ * The same goes for the workflows and parents above the task, which are its *lineage*, and a
+ * newer task also forbids the retry of the workflow or parent that would run `ship` again.
+ *
+ * The check has three steps: `add` each task, `search` the finished tasks, and then ask `findRefusal`. `apply`
  * checks again whatever can change while the command is on its way.
  *
  * Rules: docs/guides/managing-tasks.md#dead-letters-retrying-failed-tasks.
@@ -52,7 +54,7 @@ import type { Search } from '../bulk/selection.ts';
 import { withCaller } from '../propose.ts';
 import { describeRejection } from '../rejections.ts';
 import { FinishedRollbacks } from './finished-rollbacks.ts';
-import { OutdatedTasks } from './outdated.ts';
+import { listKeyedBelow, OutdatedTasks } from './outdated.ts';
 
 type Retry = CommandOf<'retry'>;
 export type RetryOptions = Pick<Retry, 'dependents' | 'fresh' | 'abortedSteps' | 'afterRollback'>;
@@ -69,6 +71,8 @@ export interface Candidate {
   readonly roots: readonly Root[];
   /** The tasks whose unique keys no newer task must have taken. */
   readonly keyedIds: readonly TaskId[];
+  /** The same among the members or children that the retry would run again. */
+  readonly keyedIdsBelow: readonly TaskId[];
 }
 
 const NONE: readonly never[] = [];
@@ -104,6 +108,9 @@ export class RetryCheck {
     const unsuccessful = options.afterRollback ? [] : lineage.filter((one) => !isComplete(one));
     const roots = unsuccessful.filter(({ own }) => own.links?.parent === undefined);
     const keyed = lineage.filter((one) => this.#addKey(one));
+    const below =
+      lineage.length === 0 || options.fresh ? [] : listKeyedBelow(this.#getReader(), task);
+    const keyedBelow = below.filter((one) => this.#addKey(one));
 
     for (const root of roots) {
       // A member can have failed long before its workflow ends.
@@ -122,6 +129,7 @@ export class RetryCheck {
       workflow: skipsAncestors ? null : findWorkflowToCheck(task, options.fresh === true),
       roots: roots.map(toRoot),
       keyedIds: keyed.length === 0 ? NONE : keyed.map((one) => one.id),
+      keyedIdsBelow: keyedBelow.length === 0 ? NONE : keyedBelow.map((one) => one.id),
     };
     this.#candidates.set(id, candidate);
     return candidate;
@@ -249,11 +257,22 @@ export class RetryCheck {
     return this.#lastGivenUp.ancestorId;
   }
 
-  #checkKeys({ id, keyedIds }: Candidate): Rejection | null {
+  #checkKeys({ id, keyedIds, keyedIdsBelow }: Candidate): Rejection | null {
     for (const keyedId of keyedIds) {
       const newerId = this.#outdated.findNewer(keyedId);
       const keyed = newerId && findTaskOrRemains(this.#getReader(), keyedId);
       if (newerId && keyed) return this.#rejectOutdated(id, keyed, newerId);
+    }
+
+    for (const memberId of keyedIdsBelow) {
+      const newerId = this.#outdated.findNewer(memberId);
+      // A member yields to a newer task that is still unfinished.
+      if (newerId === null || this.#replica.state.tasks.has(newerId)) continue;
+      const member = this.#canSee(memberId) ? `its task ${memberId}` : 'one of its tasks';
+      return rejected(
+        id,
+        `it would run ${member} again, whose input is out of date, because a newer task has the same unique key. Retry its other failed tasks by their ids, or submit its work again`,
+      );
     }
 
     if (this.#areNamed || !this.#outdated.mayHaveLostSuccess(id)) return null;

@@ -2,7 +2,7 @@
 
 import { ANONYMOUS } from '../../../../../../src/manager/shared/roles.ts';
 import { taskId } from '../../../../../../src/model/ids.ts';
-import { children, type Entry } from '../../../../../support/cluster/story.ts';
+import { children, type Entry, job } from '../../../../../support/cluster/story.ts';
 import t, { type Test } from '../../../../../support/exact-tap.ts';
 import { DURING_UPGRADE, openStory, run } from '../../../../../support/manager/task-story.ts';
 
@@ -159,7 +159,7 @@ t.test('a limited token does not learn the id of a refund', async (t) => {
   await t.rejects(retried, { message: /retried: a rollback or cleanup has run/ });
 });
 
-const PRICE = { unique: { key: 'price', onConflict: 'coalesce' } };
+const PRICE = { unique: { key: 'price', onConflict: 'coalesce' } } as const;
 
 t.test('the child of an outdated parent is outdated too', async (t) => {
   const { submit, failChild, report, expectRefusal } = await open();
@@ -173,6 +173,25 @@ t.test('the child of an outdated parent is outdated too', async (t) => {
     'kids:0',
     /newer task new has the same unique key as a workflow or parent/,
   );
+});
+
+t.test('an outdated member or child is not run by the retry above it', async (t) => {
+  const { call, submit, append, report, expectRefusal, retry } = await open();
+  const tasks = [
+    { id: 'save', run, ...PRICE },
+    { id: 'mail', run },
+  ];
+  await call('submitWorkflow', { body: { id: 'flow', tasks } });
+  for (const id of ['flow:save', 'flow:mail']) await report(id, 'failed');
+  await submit('parent');
+  await append('parent', children('parent', 'kids', job(':0', PRICE)));
+  for (const id of ['kids:0', 'parent']) await report(id, 'failed');
+  await submit('new', PRICE);
+  await report('new', 'succeeded');
+
+  await expectRefusal(t, 'flow', /would run its task flow:save again/);
+  await expectRefusal(t, 'parent', /would run its task kids:0 again/);
+  await t.resolves(retry('flow:mail'));
 });
 
 t.test('an outdated dependent is named, and stays failed', async (t) => {

@@ -44,5 +44,5 @@ t.test('a token with --control-queues, quorate apply and quorate rerun', async (
     submittedBy: 'web',
     run: { input: { to: 'ann' } },
   });
-  t.equal((await cluster.client.listTasks({ queue: 'mail-a' })).length, 3);
+  t.equal((await cluster.client.listTasks({ queue: 'mail-a' })).length, 4);
 });

@@ -304,3 +304,16 @@ t.test('a scheduled program and its copy get the due time', async (t) => {
   await rerun(`s:${due}`, 'copy');
   t.same(getVariables(cluster, 'copy'), { QUORATE_SCHEDULED_AT: due });
 });
+
+t.test('a program that is retried without its dependency cannot read any results', async (t) => {
+  const { cluster, submit, succeed, cancel } = await open();
+  await submit('first');
+  await succeed('first');
+  await submit('next', { run: program('sum'), dependsOn: ['first'] });
+  await cluster.elapse(200);
+  await cancel('next');
+
+  await cluster.call('deleteTask', named('first'));
+  await cluster.call('retryTask', named('next'));
+  t.same(Object.keys(getVariables(cluster, 'next')), ['QUORATE_RESULTS_FILE']);
+});

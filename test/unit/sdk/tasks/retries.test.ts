@@ -90,6 +90,27 @@ for (const way of ['id', 'filter']) {
     t.same(done, ['a', 'b', 'zip']);
   });
 
+  t.test(
+    `a retry by ${way} of a member does not revive what its workflow's cancel ended`,
+    async (t) => {
+      const { client, settle, broken } = await start(t, {}, 'a');
+      const later = { id: 'later', name: 'work', input: 'later', delay: '1d' };
+      await client.workflows.submit({
+        id: 'w',
+        tasks: [{ id: 'a', name: 'work', input: 'a' }, later],
+      });
+      await client.submit('work', 'zip', { id: 'zip', dependsOn: ['w'] });
+      await settle();
+      await client.cancel('w');
+      await settle();
+      broken.clear();
+
+      if (way === 'id') await client.retry('w:a', { dependents: true });
+      else await client.retryTasks({ ids: ['w:a'] }, { dependents: true });
+      for (const id of ['w:later', 'zip']) t.match(await client.getTask(id), { retriedAt: 0 }, id);
+    },
+  );
+
   if (way === 'filter') continue;
   t.test('a plain retry names the ancestors, and a second call retries them', async (t) => {
     const { client, done, settle, childId, findChild, retry } = await failAlbum(t);

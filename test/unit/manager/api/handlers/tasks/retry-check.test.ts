@@ -225,8 +225,8 @@ t.test('an earlier run of a schedule can be retried by its id only', async (t) =
 for (const way of ['id', 'filter'])
   t.test(`a new leader continues a retry by ${way} with the parent's dependents`, async (t) => {
     const { sim, call, submit, failChild, report, failOver, getStatus } = await open();
-    await submit('photo');
-    await submit('index', { dependsOn: ['photo'] });
+    await submit('photo', { queue: 'photos' });
+    await submit('index', { queue: 'photos', dependsOn: ['photo'] });
     await failChild('photo');
     await report('photo', 'failed');
     await call('pause', { body: {} });
@@ -234,7 +234,7 @@ for (const way of ['id', 'filter'])
     // These calls stand for what the old leader has done before it died.
     const stamp = { term: null, call: { id: 'x', tryNumber: 1 } };
     const params = { id: 'kids:0' };
-    const body = { filter: { ids: ['kids:0'] }, dependents: true };
+    const body = { filter: { queue: 'work' }, dependents: true };
     const { cursor } = await call('retryTasks', { body: { ...body, dryRun: true } });
     await call('retryTask', { params, query: {} }, { stamp });
     await call('retryTask', { params: { id: 'photo' }, query: {} });

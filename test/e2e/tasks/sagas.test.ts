@@ -106,6 +106,45 @@ t.test('a bulk retry does not ship a refunded order, and completes a late undoin
   await waitFor('the parcel that was retried by id', () => effects.includes('ship') || null);
 });
 
+t.test('a cancel of several orders refunds none whose child has shipped', async (t) => {
+  const cluster = await TestCluster.start(t, {
+    plainText: 'the worker needs no token',
+    managers: 1,
+    workers: [],
+  });
+  const { client, local } = cluster;
+
+  const refunded: string[] = [];
+  const handlers = defineHandlers({
+    async order(_: null, { taskId, runChildren, waitForSignal }) {
+      await runChildren('parcels', [{ name: 'ship' }], { undo: () => refunded.push(taskId) });
+      await waitForSignal('delivered');
+    },
+    ship: (_: null, { step }) => step('ship', () => {}, { irreversible: true }),
+  });
+  const worker = new Worker({ managers: local.addresses, handlers, logger: silentLogger });
+  await worker.start();
+  t.teardown(() => worker.close({ timeout: 0 }));
+
+  for (const id of ['ann', 'bob']) await client.submit('order', null, { id });
+  const listShipped = () => client.listTasks({ handler: 'ship', state: 'succeeded' });
+  await waitFor('both parcels', async () => (await listShipped()).length === 2 || null);
+
+  // This is the state in which the command finds a task that its own batch has just cancelled.
+  await client.cancel('ann');
+  await client.waitFor('ann');
+  const { stdout } = await cluster.cli('cancel', 'ann', 'bob');
+  t.match(stdout, containing('To undo it all the same: quorate cancel ann'));
+  t.match([await client.waitFor('bob'), refunded], [{ undo: 'outstanding' }, []]);
+  t.match(
+    (await cluster.cli('tasks', 'ann')).stdout,
+    containing('has passed an irreversible step'),
+  );
+
+  await cluster.cli('cancel', 'ann');
+  t.match([await client.waitFor('ann'), refunded], [{ undo: 'done' }, ['ann']]);
+});
+
 /** The handlers of a release, which write their effects to `journal`. `bug` runs between two steps. */
 const toModule = (journal: string, bug: string): string => `
 import { appendFileSync } from 'node:fs';

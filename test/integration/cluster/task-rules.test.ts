@@ -150,6 +150,16 @@ t.test('a renamed step postpones a task with the new rules, also after a restart
   t.equal(old.task('a').status.state, 'failed');
 });
 
+t.test('a task with the rules of this release avoids a worker of 0.14.0', async (t) => {
+  const cluster = begin(STEP, { rulesVersion: NEWEST }).start('b');
+  cluster.write('b', STEP, { rulesVersion: 11 });
+  cluster.accepts(cluster.lossOf()).register('other', {
+    capacity: { slots: 4 },
+    capabilities: { programs: false, handlers: ['work'], features: ['release-0.14.0'] },
+  });
+  t.same(cluster.place(), { b: 'other' });
+});
+
 t.test('an invalid result starts no undoing, but only under the new rules', async (t) => {
   const fail = (cluster: RetryStory, worker: object) => {
     cluster.start('a').write('a', [{ kind: 'undoable', name: 'charge' }], worker);

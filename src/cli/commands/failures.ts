@@ -38,13 +38,20 @@ interface Flags
   dryRun?: boolean;
 }
 
+type GivenFlags = Omit<Flags, 'state'> & { state?: State | 'unfinished' };
+
 export function command(): Command {
   const failures = createListCommand(
     'failures',
     'The groups of failed tasks come first, followed by those of tasks that wait for a retry, each with the largest group first. When you show a single group, you also see its stack trace.',
   )
     .argument('[id]', 'show the group with this fingerprint')
-    .addOption(new Option('--state <state>', 'only tasks in this state').choices(STATES))
+    .addOption(
+      new Option('--state <state>', 'only tasks in this state. unfinished means retrying').choices([
+        ...STATES,
+        'unfinished',
+      ]),
+    )
     .addOption(createKindOption())
     .option('--queue <name>', 'only tasks of this queue')
     .option('--node <id>', 'only tasks whose last attempt was on this node')
@@ -67,7 +74,11 @@ export function command(): Command {
     );
 
   return refuseRepeats(failures).action(
-    async (fingerprint: string | undefined, flags: Flags, self: Command) => {
+    async (fingerprint: string | undefined, given: GivenFlags, self: Command) => {
+      const flags = {
+        ...given,
+        ...(given.state === 'unfinished' && { state: 'retrying' }),
+      } as Flags;
       if (flags.retry === true && fingerprint === undefined)
         throw new UsageError('--retry needs the fingerprint of a group: see quorate failures');
       if (flags.dryRun === true && flags.retry !== true)

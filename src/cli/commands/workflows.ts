@@ -6,7 +6,7 @@ import type {
   WorkflowTask,
   WorkflowView,
 } from '../../protocol/schemas/workflows.ts';
-import { formatMemberInput } from '../../protocol/text/members.ts';
+import { formatMemberInput, formatOwnError } from '../../protocol/text/members.ts';
 import { toErrorCode, UsageError } from '../../terminal/exit.ts';
 import {
   colorizeState,
@@ -17,7 +17,7 @@ import {
   printResult,
   printStderr,
 } from '../../terminal/output.ts';
-import { formatErrorLine, sanitize } from '../../terminal/text.ts';
+import { sanitize } from '../../terminal/text.ts';
 import { clusterNowMs } from '../lib/cluster-clock.ts';
 import { type ClusterFlags, createListCommand, withClient } from '../lib/command.ts';
 import { parseId, parseLimit } from '../lib/flags/parse.ts';
@@ -132,13 +132,10 @@ async function show(client: Client, id: string, max: number, flags: Flags): Prom
   );
 }
 
-const formatOwnError = ({ state, causedBy, error }: WorkflowTask): string =>
-  state === 'failed' && causedBy === null ? formatErrorLine(error ?? '') : '';
-
 const INPUT = column<WorkflowTask>('INPUT', (task) => sanitize(formatMemberInput(task)) || '-', {
   maxWidth: 40,
 });
-const ERROR = column<WorkflowTask>('ERROR', (task) => formatOwnError(task) || '-', {
+const ERROR = column<WorkflowTask>('ERROR', (task) => sanitize(formatOwnError(task)) || '-', {
   shrinks: true,
   maxWidth: 200,
 });

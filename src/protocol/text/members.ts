@@ -1,3 +1,4 @@
+import { summarizeError } from '../../model/tasks/error-text.ts';
 import type { WorkflowTask } from '../schemas/workflows.ts';
 
 /** What tells a member from its siblings, such as its values of a matrix. Empty if that is unknown. */
@@ -7,3 +8,7 @@ export function formatMemberInput({ matrix, inputPreview = '' }: WorkflowTask): 
     .map(([name, value]) => `${name}=${value}`)
     .join(' ');
 }
+
+/** The error of a member on one line. Empty unless the member has failed by itself. */
+export const formatOwnError = ({ state, causedBy, error }: WorkflowTask): string =>
+  state === 'failed' && causedBy === null ? summarizeError(error ?? '') : '';

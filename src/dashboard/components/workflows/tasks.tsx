@@ -1,9 +1,8 @@
 import { useEffect, useState } from 'preact/hooks';
 import { getCondition } from '../../../model/tasks/condition.ts';
-import { summarizeError } from '../../../model/tasks/error-text.ts';
 import type { MemberState } from '../../../model/workflow.ts';
 import type { WorkflowTask } from '../../../protocol/schemas/workflows.ts';
-import { formatMemberInput } from '../../../protocol/text/members.ts';
+import { formatMemberInput, formatOwnError } from '../../../protocol/text/members.ts';
 import { callApi, keepIfMore } from '../../api.ts';
 import { linkTo } from '../../router.ts';
 import { clusterNow, duration } from '../../text.ts';
@@ -147,9 +146,6 @@ function MemberList(props: ListProps) {
     </>
   );
 }
-
-const formatOwnError = ({ state, causedBy, error }: WorkflowTask): string =>
-  state === 'failed' && causedBy === null ? summarizeError(error ?? '') : '';
 
 const DETAILS: Column<WorkflowTask> = {
   title: 'Input and error',

@@ -10,6 +10,7 @@
 import { scopeOf } from '../../../../model/access/scope.ts';
 import type { TaskId } from '../../../../model/ids.ts';
 import { FINISHED, type Task, type TaskState } from '../../../../model/task.ts';
+import { QuorateError } from '../../../../protocol/errors.ts';
 import type { TaskCounts } from '../../../../protocol/schemas/tasks.ts';
 import { tooManyCalls } from '../../../shared/errors.ts';
 import { implement } from '../../api.ts';
@@ -64,7 +65,7 @@ export function countHandlers({ replica, clock }: HandlersOptions) {
   });
 }
 
-/** The caller should flush the replica after `start`. Rejects when the signal aborts. */
+/** The caller should flush the replica after `start`. */
 export async function countTasks(
   source: ListSource,
   { onlyUnfinished, ...selection }: CountOptions,
@@ -93,7 +94,9 @@ export async function countTasks(
   let cursor: string | null = null;
   do {
     await source.yieldLoop();
-    signal.throwIfAborted();
+    // Unless the caller has left, this manager is stopping. The error sends the caller to another.
+    if (signal.aborted)
+      throw new QuorateError('shuttingDown', 'this manager is shutting down: use another one');
     ({ next: cursor } = await readTaskPage(source, options, cursor, start.queuedSeq));
   } while (cursor !== null);
 

@@ -23,7 +23,7 @@ async function open() {
 
   /** Counts with a clock that ends each page at once. `meanwhile` runs before each page. */
   async function count(
-    { scope = EVERYTHING as Scope, onlyUnfinished = false },
+    { scope = EVERYTHING as Scope, onlyUnfinished = false, signal = new AbortController().signal },
     meanwhile = async (_page: number): Promise<unknown> => null,
   ) {
     const { replica } = leader;
@@ -39,7 +39,7 @@ async function open() {
     };
     const options = { filter: { ...ANY_TASK, scope }, onlyUnfinished };
     const start = { revision, queuedSeq, finishedSeq };
-    return countTasks(source, options, start, new AbortController().signal);
+    return countTasks(source, options, start, signal);
   }
   return { sim, leader, submit, count };
 }
@@ -72,4 +72,17 @@ t.test('a limited token counts only its queues, and learns no other parent', asy
       .parentId;
   t.equal(findParent(['mail']), undefined);
   t.equal(findParent(['mail', 'photo']), 't0');
+});
+
+t.test('a stopping manager sends the caller on, and few counts run at once', async (t) => {
+  const { sim, leader, count } = await open();
+  await t.rejects(sim.wait(count({ signal: AbortSignal.abort() })), { code: 'shuttingDown' });
+
+  const call = () => sim.call(leader, 'countTasks', { query: { consistency: 'stale' } });
+  const outcomes = await sim.wait(Promise.allSettled(Array.from({ length: 9 }, call)));
+  t.match(
+    outcomes.filter(({ status }) => status === 'rejected'),
+    [{ reason: { code: 'overloaded' } }],
+  );
+  t.equal((await sim.wait(call())).total, TASKS + 1);
 });

@@ -257,7 +257,7 @@ class QuorateClient:
         return list(tasks.values())
 
     def count_tasks(self, **filter: Unpack[TaskFilter]) -> dict[str, Any]:
-        """Returns the `total` of the matching tasks and their `counts` by state: `count_tasks(label="import=7")`.
+        """Returns the `total` and the `counts` by state of the matches: `count_tasks(label="import=7")`.
 
         Each task that existed at the call counts once, and still counts as unfinished if it ends
         during the count. A large array creates its elements gradually, so read the `subtasks` of the

@@ -13,6 +13,7 @@ t.test('parents, counts, arrays and error groups', async (t) => {
   const { client, local } = cluster;
   await using worker = new Worker({
     managers: local.addresses,
+    token: (await client.tokens.create({ name: 'photos', role: 'admin' })).token,
     dataDir: t.testdir(),
     logger: silentLogger,
     handlers: {

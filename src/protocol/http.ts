@@ -290,7 +290,7 @@ const ROWS = {
     response: Type.Object({ results: Type.Array(tasks.NamedRetrySchema) }),
   },
   updateTask: { body: tasks.TaskUpdateSchema, response: tasks.TaskViewSchema },
-  deleteTask: { response: tasks.DeletedTaskSchema },
+  deleteTask: { response: tasks.DeleteTaskResponseSchema },
   getLog: { query: logs.LogQuerySchema, response: logs.LogPageSchema },
   getStream: {
     query: Query({

@@ -650,7 +650,7 @@ export const BulkProgressSchema = Type.Object({
 /** How far a change by filter has come. */
 export type BulkProgress = Static<typeof BulkProgressSchema>;
 
-export const DeletedTaskSchema = Type.Object({
+export const DeleteTaskResponseSchema = Type.Object({
   revision: Type.Integer(),
   descendants: Type.Optional(
     Type.Integer({

@@ -61,6 +61,11 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
       load: () => import('./commands/submit.ts'),
     },
     {
+      name: 'wait',
+      summary: 'follow a task or job to its end, and exit with its code',
+      load: () => import('./commands/wait.ts'),
+    },
+    {
       name: 'apply',
       summary: 'create or change the services, queues and schedules of a file',
       load: () => import('./commands/apply.ts'),

@@ -12,8 +12,8 @@ const PREVIEW_FLAGS: ReadonlySet<string> = new Set([
   ...['--allow-mount', '--allow-user', '--allow-network', '--allow-ulimit', '--grant'],
   ...['--allow-port', '--allow-service-exec', '--docker-host', '--image-retention'],
   ...['--bind-address', '--port-range', '--volumes'],
-  // What is sent with a task
-  ...['--send', '--stdin', '--each-line'],
+  // What is sent with a task, and what comes back
+  ...['--send', '--stdin', '--each-line', '--collect', '--output-dir'],
   // Applications, filters and settings
   ...['--prune', '--adopt', '--no-adopt', 'apply --replace'],
   ...['--service', '--undo', '--auto-create-volumes'],

@@ -54,7 +54,7 @@ export const MAIN_FLAGS: Readonly<Record<string, readonly string[]>> = {
   'quorate agent': [...PROCESS_FLAGS, ...MANAGER_FLAGS, ...WORKER_FLAGS],
   'quorate manager': [...PROCESS_FLAGS, ...MANAGER_FLAGS],
   'quorate worker': [...PROCESS_FLAGS, ...WORKER_FLAGS, '--managers', '--node'],
-  'quorate run': [...TASK_FLAGS, '--id', '--quiet'],
+  'quorate run': [...TASK_FLAGS, '--id', '--quiet', '--collect', '--output-dir'],
   'quorate submit': [...TASK_FLAGS, '--id', '--priority', '--delay', '--wait'],
   'quorate cancel': [...FILTER_FLAGS, '--reason', '--force'],
   'quorate retry': [...FILTER_FLAGS, '--dependents', '--fresh', '--after-rollback'],

@@ -101,6 +101,7 @@ export type {
   TaskPage,
 } from './task-calls.ts';
 export type { BulkFilter, BulkResult } from './tasks/bulk.ts';
+export type { FilesOptions } from './tasks/files.ts';
 export { toTaskId } from './tasks/id.ts';
 export type { LogChunk, LogOffset, LogOptions } from './tasks/logs.ts';
 export { type GetTaskOptions, type WaitOptions, WaitTimeoutError } from './tasks/wait.ts';

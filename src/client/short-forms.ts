@@ -20,6 +20,7 @@ const FIELDS_OF_RUN = [
   ['image', "run: { type: 'container', image, command }"],
   ['env', "run: { type: 'exec', argv, env }"],
   ['cwd', "run: { type: 'exec', argv, cwd }"],
+  ['collect', "run: { type: 'exec', argv, collect }"],
 ] as const;
 
 export const isFields = (value: unknown): value is Fields =>

@@ -11,6 +11,7 @@ import type {
   TaskRequest,
   TaskView,
 } from '../protocol/schemas/tasks.ts';
+import type { WorkflowView } from '../protocol/schemas/workflows.ts';
 import { Caller, type ClientOptions } from './caller.ts';
 import { checkOptions, describeType, requireFilter } from './check-options.ts';
 import { copyValue } from './copy-value.ts';
@@ -19,6 +20,7 @@ import type { AnyWork, ByHandler, TaskWithId } from './handler-types.ts';
 import { createList, type List } from './list.ts';
 import { expandTask, isFields } from './short-forms.ts';
 import { type StreamEvent, type StreamOptions, StreamReader } from './stream.ts';
+import type { FetchFilesPage, FilesOptions } from './tasks/files.ts';
 import { Followers } from './tasks/log-polls.ts';
 import { type FetchLogPage, type LogChunk, type LogOptions, readLog } from './tasks/logs.ts';
 import { estimateBytes, prepareTask } from './tasks/payloads.ts';
@@ -286,6 +288,44 @@ export class TaskCalls<Name extends string, Work extends AnyWork> {
   }
 
   /**
+   * Streams the files that a task has collected (`collect`), as a tar archive. The files come from
+   * the task's node. If they do not match their checksum, the loop throws before its last chunk.
+   * Only an admin and the token that has submitted the task may read them.
+   * @throws QuorateError taskNotFound, taskNotFinished, permissionDenied, filesNotFound,
+   * filesUnavailable (the node is down), filesGone.
+   * @beta This is a preview, which is less proven than the rest of Quorate.
+   */
+  async *readFiles(
+    id: string,
+    options: FilesOptions = {},
+  ): AsyncGenerator<Buffer, void, undefined> {
+    checkOptions('readFiles', options, { signal: true });
+    const { signal } = options;
+
+    const fetchPage: FetchFilesPage = (from, maxLogBytes) =>
+      this.caller.request(
+        'getFiles',
+        { params: { id }, query: { from } },
+        { ...this.caller.limitsFor(), maxLogBytes, ...(signal && { signal }) },
+      );
+    // PERF: short commands would otherwise load the modules for archives and checksums.
+    const { readArchive } = await import('./tasks/files.ts');
+    yield* readArchive(id, fetchPage, this.caller.context.clock);
+  }
+
+  /**
+   * Saves the files that a task has collected in a new or empty folder, and returns their paths
+   * within that folder. The files appear together, after their checksum has been confirmed.
+   * @throws QuorateError invalidRequest if the folder is not empty, and what `readFiles` throws.
+   * @beta This is a preview, which is less proven than the rest of Quorate.
+   */
+  async saveFiles(id: string, directory: string, options: FilesOptions = {}): Promise<string[]> {
+    checkOptions('saveFiles', options, { signal: true });
+    const { saveArchive } = await import('./tasks/files.ts');
+    return saveArchive(id, this.readFiles(id, options), directory);
+  }
+
+  /**
    * Reads the chunks that the task's steps pass to `emit`, from the beginning of the stream until
    * the task has finished. You get each chunk of a try once and in order, even across a failover.
    * If a step runs again, you get a `reset` for that step, followed by the chunks of the new try.
@@ -311,6 +351,17 @@ export class TaskCalls<Name extends string, Work extends AnyWork> {
    */
   explain(id: string): Promise<Explanation> {
     return this.caller.request('explainTask', { params: { id } });
+  }
+
+  /**
+   * Returns the workflows with the children for which a handler is waiting.
+   * @internal
+   */
+  async listOpenChildren(id: string): Promise<WorkflowView[]> {
+    const query = { limit: 1 };
+    const { open } = await this.caller.request('listCheckpoints', { params: { id }, query });
+    const ids = open.flatMap(({ workflowId }) => workflowId ?? []);
+    return Promise.all(ids.map((id) => this.caller.request('getWorkflow', { params: { id } })));
   }
 
   /**

@@ -55,6 +55,21 @@ export function callApi<Name extends JsonRoute>(
   return request(method, url, body ?? undefined, options) as Promise<ResponseOf<Name>>;
 }
 
+/** Downloads the files of a task. The manager cuts the response off if their checksum is wrong. */
+export async function fetchFiles(id: string): Promise<Blob> {
+  const url = routes.getFiles.path.replace(':id', encodeURIComponent(id));
+  const broken = (): never => {
+    throw new ApiError('unreachable', 'the download was cut off, or the files are damaged');
+  };
+
+  const headers = { ...getLoginHeaders(), accept: 'application/x-tar' };
+  const response = await fetch(url, { headers }).catch(broken);
+  if (response.ok) return response.blob().catch(broken);
+
+  const { code, detail } = (await response.json().catch(broken)) as Problem;
+  throw new ApiError(code, detail);
+}
+
 export const sleep = (ms: number): Promise<void> =>
   new Promise((resolve) => setTimeout(resolve, ms));
 

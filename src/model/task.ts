@@ -445,7 +445,19 @@ export type AttemptResult<Form = StoredValue> = Readonly<typeof NO_RESULT> & {
    * times were recorded.
    */
   readonly outputTimes?: readonly number[];
+  /** The files that the task has collected. Missing unless it has `collect`, and has succeeded. */
+  readonly files?: CollectedFiles;
 };
+
+/** The tar archive of a task's files, which stays on the node of the task's last attempt. */
+export interface CollectedFiles {
+  /** The number of files. */
+  readonly count: number;
+  /** The size of the archive. */
+  readonly bytes: number;
+  /** The checksum of the archive, in hexadecimal. */
+  readonly sha256: string;
+}
 
 /** The fields of an attempt that are points in time. */
 export const ATTEMPT_TIMES = {

@@ -34,7 +34,7 @@ export const VERSIONS: Versions = {
     ...versionsOf(CONTAINER_ROWS, 'run.'),
   },
   nodeSpecs: {},
-  results: { stdoutMasked: 11, outputHasGap: 11 },
+  results: { stdoutMasked: 11, outputHasGap: 11, files: 12 },
 };
 
 /** The release that has introduced the newest version of this build. */

@@ -43,7 +43,7 @@ export const FILES_RELEASE = findRelease(RULES.sentArchives, VERSIONS) as string
 
 /** Whether the worker has to move files for this run. */
 export const movesFiles = (run: RunKind): boolean =>
-  'movesFiles' in run || (run as ArchiveFields).archiveSha256 != null;
+  'movesFiles' in run || (run as ArchiveFields).archiveSha256 != null || 'collect' in run;
 
 export function canMoveFiles({ capabilities }: NodeSpec): boolean {
   const release = findWorkerRelease(capabilities?.features);

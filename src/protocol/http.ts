@@ -21,6 +21,7 @@ import { Closed, Duration, Id, Nullable, Query, TargetsResponseSchema } from './
 import * as deployments from './schemas/deployments.ts';
 import * as events from './schemas/events.ts';
 import * as exec from './schemas/exec.ts';
+import * as files from './schemas/files.ts';
 import * as logs from './schemas/logs.ts';
 import * as managers from './schemas/managers.ts';
 import * as nodes from './schemas/nodes.ts';
@@ -292,6 +293,7 @@ const ROWS = {
   updateTask: { body: tasks.TaskUpdateSchema, response: tasks.TaskViewSchema },
   deleteTask: { response: tasks.DeleteTaskResponseSchema },
   getLog: { query: logs.LogQuerySchema, response: logs.LogPageSchema },
+  getFiles: { query: files.FilesQuerySchema, response: files.FilesPageSchema },
   getStream: {
     query: Query({
       cursor: taskStreams.StreamCursor,

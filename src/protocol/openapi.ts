@@ -248,6 +248,7 @@ function toResponseContent(name: RouteName, components: Components) {
   return {
     ...(response && toJsonContent(name, 'response', components)),
     ...(line && { 'application/x-ndjson': { schema: components.convert(line) } }),
+    ...(name === 'getFiles' && { 'application/x-tar': {} }),
     ...(name === 'getBackup' && { 'application/gzip': {}, 'application/octet-stream': {} }),
   };
 }

@@ -82,13 +82,22 @@ export async function* readEntry(source: string, path: string): AsyncGenerator<F
   else throw new InvalidEntryError(`${path} is neither a file, a folder nor a link`);
 }
 
-/** Yields the one entry of a regular file, and closes the file afterwards. */
-export async function* readFile(source: string, path: string): AsyncGenerator<FolderEntry> {
+/**
+ * Yields the one entry of a regular file, and closes the file afterwards. With `uid`, the file must
+ * belong to that user.
+ */
+export async function* readFile(
+  source: string,
+  path: string,
+  uid?: number,
+): AsyncGenerator<FolderEntry> {
   // Somebody may have replaced the file with a link or a pipe by now.
   const file = await open(source, constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK);
   try {
     const stats = await file.stat();
     if (!stats.isFile()) throw new InvalidEntryError(`${path} is not a regular file`);
+    if (uid !== undefined && stats.uid !== uid)
+      throw new InvalidEntryError(`${path} belongs to another user`);
 
     const { size, mode } = stats;
     async function* readContent(): AsyncGenerator<Uint8Array> {

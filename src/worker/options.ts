@@ -177,8 +177,8 @@ export interface WorkerOptions {
   readonly dataDir?: string | null;
   /**
    * The most disk space for logs of tasks under `dataDir`, in bytes. A log longer than 64 KiB is
-   * stored there while its task runs, or for as long as the task asks. 0 stores none. Default: 1
-   * GiB, or a tenth of the disk if that is less.
+   * stored there while its task runs, or for as long as the task asks. Collected files may use as
+   * much again. 0 stores neither. Default: 1 GiB, or a tenth of the disk if that is less.
    */
   readonly maxLogSize?: number;
   /**

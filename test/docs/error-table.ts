@@ -81,6 +81,21 @@ export const ERRORS: Record<CliCode, Entry> = {
     'The task was never submitted, was deleted or purged, or is in a queue that your token cannot see',
     'Check the id. To keep finished tasks for longer, raise `--task-retention`',
   ],
+  filesNotFound: [
+    'api',
+    'The task has no `collect`, has not succeeded, or is a workflow or array',
+    'For a workflow or array, ask for the files of each of its tasks',
+  ],
+  filesUnavailable: [
+    'api',
+    "The node that keeps the task's files does not respond",
+    'Try again when the node is back',
+  ],
+  filesGone: [
+    'api',
+    "The task's files have expired, have made room for newer files, or were lost or damaged on their node",
+    'Run the task again',
+  ],
   waitSetNotFound: [
     'api',
     'The leader has changed, the wait set has not received a request for 30 s, or the wait set belongs to another token',

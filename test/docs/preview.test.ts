@@ -46,8 +46,8 @@ t.test('the help marks every flag that only a container has', async (t) => {
     options.find(({ long }) => long === name)?.description.startsWith('(preview)');
 
   const ofPrograms = listFlags(PROGRAM_ROWS).map(({ name }) => name);
-  for (const { name } of listFlags(CONTAINER_ROWS))
-    t.equal(isMarked(name), !ofPrograms.includes(name), name);
+  for (const { name, row } of listFlags(CONTAINER_ROWS))
+    t.equal(isMarked(name), row.preview === true || !ofPrograms.includes(name), name);
 });
 
 t.test('the OpenAPI document marks the routes of the preview', async (t) => {

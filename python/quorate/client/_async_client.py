@@ -62,6 +62,7 @@ class AsyncQuorateClient:
     retry = _in_thread(QuorateClient.retry)
     rerun = _in_thread(QuorateClient.rerun)
     get_task = _in_thread(QuorateClient.get_task)
+    save_files = _in_thread(QuorateClient.save_files)
     cancel = _in_thread(QuorateClient.cancel)
     update_tasks = _in_thread(QuorateClient.update_tasks)
     delete_tasks = _in_thread(QuorateClient.delete_tasks)

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 from .._errors import QuorateError
 from ._bulk import BulkResult, TaskUpdate, change_all
+from ._collected import save_files
 from ._connections import to_base_url
 from ._event_loops import Handover
 from ._managers import Managers
@@ -237,6 +238,15 @@ class QuorateClient:
     def get_task(self, id: str) -> Task:
         """The task as it is now. Raises QuorateError: taskNotFound."""
         return to_task(self._call("getTask", id))
+
+    def save_files(self, id: str, directory: str | os.PathLike[str]) -> list[str]:
+        """Saves the files that a task has collected in a new or empty folder, and returns their paths in it.
+
+        The files appear together, after their checksum has been confirmed. Only an admin and the token
+        that has submitted the task may read them. Raises QuorateError: taskNotFinished,
+        permissionDenied, filesNotFound, filesUnavailable (the node is down), filesGone.
+        """
+        return save_files(self._session.managers, id, directory)
 
     def list_tasks(self, *, limit: int | None = None, **filter: Unpack[TaskFilter]) -> list[Task]:
         """Returns all tasks that match, or the first `limit` of them, as in `list_tasks(state="failed")`.

@@ -43,6 +43,7 @@ ROUTES = {
     "submitTasks": ("POST", "/v1/tasks/batch"),
     "listTasks": ("GET", "/v1/tasks"),
     "countTasks": ("GET", "/v1/task-counts"),
+    "getFiles": ("GET", "/v1/tasks/{id}/files"),
     "getStream": ("GET", "/v1/tasks/{id}/stream"),
     "retryTask": ("POST", "/v1/tasks/{id}/retry"),
     "rerunTask": ("POST", "/v1/tasks/{id}/rerun"),

@@ -9,19 +9,14 @@ import { toEpochMs } from '../../client/temporal.ts';
 import { pluralize } from '../../model/text/counts.ts';
 import { shell } from '../../model/text/shell.ts';
 import { EXIT, ExitError, UsageError } from '../../terminal/exit.ts';
-import { colorize, isStdoutCaptured, printJson, printStderr } from '../../terminal/output.ts';
+import { isStdoutCaptured, printJson, printStderr } from '../../terminal/output.ts';
 import { parseSince } from '../lib/cluster-clock.ts';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.ts';
 import { parseId, parseInteger } from '../lib/flags/parse.ts';
 import { LogGaps } from '../lib/tasks/log-gaps.ts';
-import { formatLineTime } from '../lib/tasks/log-lines.ts';
+import { NEWLINE, printLog, printNotice } from '../lib/tasks/print-log.ts';
 import { printStream } from '../lib/tasks/print-stream.ts';
-import {
-  createLinePrinter,
-  describeGaps,
-  type LogPrinter,
-  WorkflowLogs,
-} from '../lib/workflows/logs.ts';
+import { createLinePrinter, type LogPrinter, WorkflowLogs } from '../lib/workflows/logs.ts';
 import { followWorkflow } from '../lib/workflows/progress.ts';
 
 export interface TimeFlags {
@@ -95,8 +90,6 @@ export const command = (): Command =>
       if (gaps.hasGap && flags.json !== true && isStdoutCaptured())
         throw new ExitError(EXIT.outputFailed);
     });
-
-const printNotice = (text: string): void => printStderr(colorize(process.stderr, 'dim', text));
 
 /** `lines` is the value of --tail, or null for the whole log. */
 async function showLog(
@@ -206,7 +199,6 @@ export const MAX_LINES = 1_000_000;
 /** The first and the largest amount of output in which `tail` looks for its lines. */
 const MIN_TAIL_BYTES = 64 << 10;
 const MAX_TAIL_BYTES = 256 << 20;
-const NEWLINE = 0x0a;
 
 /** Returns the offset at which the last `lines` lines begin, or 0 if there are no earlier lines. */
 function findStartOfLastLines(bytes: Buffer, lines: number): number {
@@ -290,54 +282,3 @@ export async function* tail(
       ...(lastChunk && { after: lastChunk.next }),
     });
 }
-
-/**
- * Writes each chunk to its own stream, or to `to` if that is given. Notices go to stderr. Returns
- * false if there were no chunks.
- */
-export async function printLog(
-  task: string,
-  chunks: AsyncIterable<LogChunk>,
-  to: LogChunk['stream'] | null = null,
-): Promise<boolean> {
-  const report = (text: string): void => printNotice(`${task}: ${text}`);
-  let previous: LogChunk | null = null;
-  // Whether each stream has an unfinished line, whose rest must not get a second timestamp.
-  const hasOpenLine = { stdout: false, stderr: false };
-  const endOpenLines = (): void => {
-    for (const stream of ['stdout', 'stderr'] as const) {
-      if (hasOpenLine[stream]) process[to ?? stream].write('\n');
-      hasOpenLine[stream] = false;
-    }
-  };
-
-  for await (const chunk of chunks) {
-    const { stream, bytes, missing } = chunk;
-    for (const text of describeGaps(chunk, previous)) report(text);
-    if (missing !== null) report(missing);
-
-    // Node.js writes to files, pipes and terminals synchronously, so stdout and stderr keep their
-    // order if both go to the same place.
-    const target = process[to ?? stream];
-    if (chunk.time === undefined) {
-      if (bytes.length > 0) target.write(bytes);
-    } else {
-      // After a gap, and in a new attempt, a line begins even if the one before was not finished.
-      if (chunk.epoch !== previous?.epoch || chunk.skipped > 0) endOpenLines();
-      if (bytes.length > 0) {
-        target.write(prefixLines(bytes, formatLineTime(chunk.time), hasOpenLine[stream]));
-        hasOpenLine[stream] = bytes.at(-1) !== NEWLINE;
-      }
-    }
-    previous = chunk;
-  }
-
-  return previous !== null;
-}
-
-/** Latin-1 has one character for each byte, so output that is not UTF-8 stays as it is. */
-const prefixLines = (bytes: Buffer, prefix: string, hasOpenLine: boolean): Buffer =>
-  Buffer.from(
-    (hasOpenLine ? '' : prefix) + bytes.toString('latin1').replace(/\n(?!$)/g, `\n${prefix}`),
-    'latin1',
-  );

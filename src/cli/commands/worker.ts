@@ -67,7 +67,7 @@ export function createCommand(): Command {
     )
     .option(
       '--max-log-size <size>',
-      'how much disk space the logs of tasks may use under --data-dir. A log is stored there if it is longer than 64KiB, or if its task asks to keep it. 0 stores no logs (default: 1GiB, or a tenth of the disk if that is less)',
+      'how much disk space the logs of tasks may use under --data-dir. A log is stored there if it is longer than 64KiB, or if its task asks to keep it. Collected files may use as much again. 0 stores neither (default: 1GiB, or a tenth of the disk if that is less)',
     )
     .option(
       '--print-task-output',

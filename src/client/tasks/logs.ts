@@ -88,8 +88,7 @@ export type FetchLogPage = (
  * while the reader is behind, and while both its link and the worker's link are fast. Returns
  * undefined for a usual page.
  */
-function chooseNextBytes({ epoch, from, next }: LogPage, tookMs: number): number | undefined {
-  const receivedBytes = next?.epoch === epoch ? next.from - from : 0;
+export function chooseNextBytes(receivedBytes: number, tookMs: number): number | undefined {
   const bytes = Math.floor(receivedBytes * Math.min(MAX_PAGE_GROWTH, MAX_PAGE_MS / tookMs));
   return bytes > PAGE_BYTES ? Math.min(bytes, MAX_PAGE_BYTES) : undefined;
 }
@@ -143,7 +142,8 @@ export async function* readLog(
     const page: LogPage = await (mayWait
       ? followers.poll(request, hasMoved, signal)
       : request(false));
-    maxLogBytes = chooseNextBytes(page, clock.nowMs() - askedAt);
+    const receivedBytes = page.next?.epoch === page.epoch ? page.next.from - page.from : 0;
+    maxLogBytes = chooseNextBytes(receivedBytes, clock.nowMs() - askedAt);
 
     const { missing, next } = page;
     const hasNewNotice = missing !== null && missing !== lastNotice;

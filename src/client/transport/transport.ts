@@ -427,7 +427,7 @@ export class HttpTransport implements Transport {
 type PoolKind = 'short' | 'worker' | 'poll' | 'reader' | 'stream';
 
 /** A client may follow the output of hundreds of tasks, which must not delay its other calls. */
-const READER_ROUTES: ReadonlySet<RouteName> = new Set(['getLog', 'getStream']);
+const READER_ROUTES: ReadonlySet<RouteName> = new Set(['getLog', 'getFiles', 'getStream']);
 
 /** The reports that a follower forwards must not wait behind forwarded submits. */
 function getPoolKind(name: RouteName, query: unknown): PoolKind {

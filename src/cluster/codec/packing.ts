@@ -226,20 +226,22 @@ export const stateLetter = (state: State): string => LETTERS[state] ?? state;
 export const stateFromLetter = (letter: unknown): State =>
   STATES.get(letter as string) ?? (letter as State);
 
-/** `payload`, `dateRuns` and `outputTimes` are optional, so the table NO_RESULT does not cover them. */
+/** The table NO_RESULT does not cover the optional fields, such as `payload`. */
 export function packResult(result: AttemptResult | null): PackedFields | null {
   if (result === null) return null;
-  const { payload, dateRuns, outputTimes } = result;
-  const packed = packFields(NO_RESULT, result, payload ? { payload: formatValue(payload) } : 0);
+  const { payload, dateRuns, outputTimes, files } = result;
+  let packed = packFields(NO_RESULT, result, payload ? { payload: formatValue(payload) } : 0);
   if (payload && dateRuns !== undefined) Object.assign(packed, { dateRuns });
-  return outputTimes === undefined ? packed : Object.assign(packed || {}, { outputTimes });
+  if (outputTimes !== undefined) packed = Object.assign(packed || {}, { outputTimes });
+  return files === undefined ? packed : Object.assign(packed || {}, { files });
 }
 
 export function unpackResult(packed: unknown): AttemptResult {
   if (packed === 0) return NO_RESULT;
-  const { payload, dateRuns, outputTimes } = packed as Partial<AttemptResult<string>>;
+  const { payload, dateRuns, outputTimes, files } = packed as Partial<AttemptResult<string>>;
   const result: AttemptResult = pickFields(NO_RESULT, packed as Partial<AttemptResult>);
   if (dateRuns !== undefined) Object.assign(result, { dateRuns });
   if (outputTimes !== undefined) Object.assign(result, { outputTimes });
+  if (files !== undefined) Object.assign(result, { files });
   return payload === undefined ? result : { ...result, payload: parseValue(payload) };
 }

@@ -140,7 +140,8 @@ export function resetGatedFields<Table extends object>(
 ): Table {
   let result = value;
   for (const name in since) {
-    if ((since[name] as number) > number) result = { ...result, [name]: table[name] };
+    const isGated = (since[name] as number) > number && value[name] !== table[name];
+    if (isGated) result = { ...result, [name]: table[name] };
   }
   return result;
 }

@@ -24,6 +24,7 @@ import { Scheduling } from './scheduling.tsx';
 import { TaskButtons } from './tasks/buttons.tsx';
 import { Details } from './tasks/details.tsx';
 import { isWorkflow, runOf } from './tasks/facts.ts';
+import { Files } from './tasks/files.tsx';
 import { Stream } from './tasks/stream.tsx';
 import { Timeline } from './tasks/timeline.tsx';
 
@@ -96,6 +97,7 @@ function Body({
         <Subtasks task={task} />
         <Progress task={task} />
         <Result task={task} />
+        {exists && task.result?.files && <Files task={task} files={task.result.files} />}
         <Timeline task={task} exists={exists} caller={caller} />
       </div>
       <div>

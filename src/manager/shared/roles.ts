@@ -108,16 +108,21 @@ export function redactFor<View extends Pick<TaskSnapshot, 'run' | 'tokenId'>>(
   caller: Caller | null,
   task: View,
 ): View {
-  const { run, tokenId } = task;
+  const { run } = task;
   if (!('env' in run) && !('archiveSha256' in run)) return task;
-  if (caller == null || caller.role === 'admin') return task;
-  const isSubmitter = tokenId !== '' && caller.token === tokenId;
-  if (isSubmitter) return task;
+  if (isSubmitterOrAdmin(caller, task)) return task;
 
   const env = run.env && Object.fromEntries(Object.keys(run.env).map((name) => [name, HIDDEN]));
   const hidden = { ...(env && { env }), ...(run.archiveSha256 && { archiveSha256: HIDDEN }) };
   return { ...task, run: { ...run, ...hidden } };
 }
+
+/** Whether the caller may read what a task has that is not masked, such as its `env` and its files. */
+export const isSubmitterOrAdmin = (
+  caller: Caller | null,
+  { tokenId }: { readonly tokenId: string },
+): boolean =>
+  caller == null || caller.role === 'admin' || (tokenId !== '' && caller.token === tokenId);
 
 /** The name of the caller in the event log. */
 export const getActor = (caller: Caller | null): string => caller?.name ?? ANONYMOUS_ACTOR;

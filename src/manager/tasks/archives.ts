@@ -56,6 +56,14 @@ export function validateArchiveUse({ run }: TaskRequest, hasArchive: boolean): F
   if (run.type === 'handler') return null;
   const invalid = (field: string, reason: string) => ({ path: ['run', field], reason });
 
+  // Attempts that share a directory would collect each other's files, and those of earlier runs.
+  const hasFolder = hasArchive && hasSentFolder({ ...run, archiveSha256: '' });
+  if (run.type === 'exec' && run.collect?.length && run.cwd !== undefined && !hasFolder)
+    return invalid(
+      'cwd',
+      'a program that collects starts in a directory of its own: remove this, and let the program write its files there',
+    );
+
   if (!hasArchive) {
     if (run.archiveSha256 !== undefined)
       return invalid(
@@ -67,7 +75,7 @@ export function validateArchiveUse({ run }: TaskRequest, hasArchive: boolean): F
 
   const { cwd = '' } = run;
   const leavesFolder = cwd.startsWith('/') || cwd.split('/').includes('..');
-  if (!leavesFolder || !hasSentFolder({ ...run, archiveSha256: '' })) return null;
+  if (!leavesFolder || !hasFolder) return null;
   const advice = run.type === 'exec' ? 'name a folder among them, or remove it' : 'remove it';
   return invalid('cwd', `the sent files are the working directory: ${advice}`);
 }

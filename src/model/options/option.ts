@@ -36,6 +36,7 @@ export type Syntax =
   | 'mount'
   | 'number'
   | 'pair'
+  | 'pattern'
   | 'rate'
   | 'secret'
   | 'signal'

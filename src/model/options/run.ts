@@ -1,5 +1,6 @@
 /** The options of programs and containers: the fields of a task's `run`. */
 
+import { COLLECT } from './collect.ts';
 import { ENGINE_ROWS } from './engine.ts';
 import { type InputOf, option, type ValueType } from './option.ts';
 import {
@@ -90,6 +91,7 @@ export const PROGRAM_ROWS = {
       "How long the command's child processes may keep running after the command has ended",
   }),
   ...ARCHIVE_ROWS,
+  collect: COLLECT,
 };
 
 /** A file or folder of the worker's machine, as a container sees it. Both paths are absolute. */
@@ -217,6 +219,6 @@ export const SERVICE_CONTAINER_ROWS = {
   ...ENGINE_ROWS,
 };
 
-export const CONTAINER_ROWS = { ...SERVICE_CONTAINER_ROWS, ...ARCHIVE_ROWS };
+export const CONTAINER_ROWS = { ...SERVICE_CONTAINER_ROWS, ...ARCHIVE_ROWS, collect: COLLECT };
 
 export const ROWS_BY_RUN_TYPE = { exec: PROGRAM_ROWS, container: CONTAINER_ROWS };

@@ -233,7 +233,7 @@ export const TASK_ROWS = {
   logRetention: option(duration({ max: '36500d' }), {
     default: 0,
     description:
-      'How long the node keeps the full log of an attempt after the attempt has ended, if there is space. With 0, the log is kept for a minute after a success, and otherwise for a day',
+      'How long the node keeps the full log of an attempt after the attempt has ended, if there is space. With 0, the log is kept for seven days after a success, and otherwise for a day',
     see: 'logs.md',
     traits: ['toWorker', 'queueDefault', 'service'],
   }),

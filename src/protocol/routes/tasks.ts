@@ -63,6 +63,13 @@ export const taskRoutes = {
     summary:
       "Get a chunk of a task's output, while the task runs or afterwards. `next` is the position of the next chunk. With `wait`, the response is held until there is new output",
   },
+  getFiles: {
+    ...READ,
+    path: '/v1/tasks/:id/files',
+    preview: true,
+    summary:
+      "Get a page of the tar archive with the files that a task has collected. With the header `Accept: application/x-tar`, the response is the whole archive. Only an admin and the task's submitter may read the files",
+  },
   getStream: {
     ...READ,
     path: '/v1/tasks/:id/stream',

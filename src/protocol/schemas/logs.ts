@@ -65,6 +65,8 @@ export interface LogRequest extends LogOffset {
   readonly since?: number;
   /** Allows a response with up to this many raw bytes (log-frames.ts). */
   readonly maxBytes?: number;
+  /** Asks for the archive of the files that the attempt has collected, instead of its log. */
+  readonly isForFiles?: true;
 }
 
 /** One segment can fill a large page, which has more bytes than the output in a result. */

@@ -286,6 +286,20 @@ export const AttemptResultSchema = Type.Object({
         'When the lines of the output arrived, as pairs of numbers: the bytes and the milliseconds since the pair before. The first pair counts from the beginning of the output and from 1970. Missing if no times were recorded',
     }),
   ),
+  files: Type.Optional(
+    Type.Object(
+      {
+        count: Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER }),
+        bytes: Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER }),
+        sha256: Type.String({ pattern: '^[0-9a-f]{64}$' }),
+      },
+      {
+        ...PREVIEW,
+        description:
+          'The number of files that the task has collected, and the size and checksum of their tar archive',
+      },
+    ),
+  ),
   value: Type.Unknown(),
   ...PAYLOAD_FIELDS,
   error: Nullable(Type.String({ maxLength: 65_536 })),

@@ -186,6 +186,11 @@ export const WorkflowTaskSchema = Type.Object({
       description: 'Set if the task has finished, and is known to have written no output',
     }),
   ),
+  input: Type.Optional(
+    Type.String({
+      description: "The item from the array's inputs that this program or container gets",
+    }),
+  ),
   matrix: Type.Optional(
     Type.Record(Type.String(), Type.String(), {
       description: "The values from the array's matrix that this element has",

@@ -9,7 +9,11 @@ import { nonDefaultFields } from '../../cluster/codec/fields.ts';
 import type { ReportVerdict } from '../../model/command.ts';
 import type { HealthCheck } from '../../model/service.ts';
 import type { HistoryPage, HistoryWrite, SuspendRequest } from '../../model/steps/history.ts';
-import { NO_RESULT, type AttemptResult as ResultWith } from '../../model/task.ts';
+import {
+  type CollectedFiles,
+  NO_RESULT,
+  type AttemptResult as ResultWith,
+} from '../../model/task.ts';
 import type { RetryHints } from '../../model/tasks/attempts.ts';
 import type { SerializedValue } from '../../model/tasks/payload.ts';
 import type {
@@ -18,7 +22,7 @@ import type {
   ReportedResultSchema,
 } from '../../protocol/schemas/workers.ts';
 import type { ResultsPage } from '../../protocol/schemas/workflows.ts';
-import type { FolderEntry } from '../../shared/folder-archive.ts';
+import type { FolderEntries, FolderEntry } from '../../shared/folder-archive.ts';
 import type { AttemptResources } from '../resources/attempt-resources.ts';
 import type { ResourceSample } from '../resources/cgroups.ts';
 import type { CommandStarter } from './command.ts';
@@ -203,6 +207,8 @@ export interface ExecutorHooks {
    * attempt is stopped. Undefined if the task has none.
    */
   readonly readSent?: (() => AsyncIterable<FolderEntry>) | undefined;
+  /** Keeps the files that the attempt has collected. Undefined if this worker has no disk for them. */
+  readonly storeFiles?: ((entries: FolderEntries) => Promise<CollectedFiles>) | undefined;
   /** Returns the history of a handler's task. */
   openHistory?(): HistoryPort;
   /** Appends a note for any attempt of this worker that has suspended, which makes its task due. */
@@ -333,6 +339,7 @@ const REPORTED_FIELDS = {
   payload: undefined as never,
   dateRuns: undefined as never,
   outputTimes: undefined as never,
+  files: undefined as never,
 };
 
 /** PERF: omits default values, which would be most of a report's bytes. */

@@ -7,6 +7,7 @@ import type { InstanceStatus } from '../../model/service.ts';
 import type { ArchiveFields } from '../../model/tasks/archive.ts';
 import type { VolumeTaskHost } from '../backups/context.ts';
 import { createVolumeTaskExecutor } from '../backups/task.ts';
+import { getPatterns } from '../executors/collect.ts';
 import {
   codedFailure,
   type ExecutionOutcome,
@@ -53,6 +54,15 @@ export interface LaunchOptions extends HistoryOptions {
 
 const MAX_HEALTH_CHARS = 500;
 
+/** The command does not start, because its work would be lost. Another node may take the task. */
+const NO_FILE_STORE: ExecutionOutcome = {
+  ...codedFailure(
+    'collectFailed',
+    'this worker cannot keep files: give it a --data-dir, and a --max-log-size above 0',
+  ),
+  rejected: true,
+};
+
 export const executorFailure = ({ assignment }: Attempt, error: unknown): ExecutionOutcome =>
   failure(`the ${assignment.run.type} executor failed: ${safeString(error)}`);
 
@@ -74,6 +84,8 @@ export function launch(attempt: Attempt, options: LaunchOptions): RunningAttempt
         failure(`this worker does not run ${type} tasks: constrain the task to nodes that do`),
       );
     if (secretsFailure !== null) return finishedAttempt(secretsFailure);
+    if (options.logs.files === null && getPatterns(attempt.assignment).length > 0)
+      return finishedAttempt(NO_FILE_STORE);
     return execute(attempt, executor, hooks, options);
   } catch (error) {
     // Executors must not throw. If one does, only this attempt fails, not the worker.
@@ -114,6 +126,7 @@ function createHooks(attempt: Attempt, options: LaunchOptions): ExecutorHooks {
   const { assignment, resultRequests, mask } = attempt;
   const { taskId, epoch } = assignment;
   const { archiveSha256 } = assignment.run as ArchiveFields;
+  const { files } = logs;
   const output = logs.begin(assignment);
   if (mask !== null) output.mask(mask);
 
@@ -138,6 +151,7 @@ function createHooks(attempt: Attempt, options: LaunchOptions): ExecutorHooks {
         : () => options.sentFiles.read(assignment, archiveSha256, resultRequests.signal),
     resume: (resumedId, resumedEpoch, write) => void outbox.write(resumedId, resumedEpoch, write),
     openHistory: () => openHistory(attempt, options),
+    storeFiles: files === null ? undefined : (entries) => files.store(assignment, entries),
   };
 }
 

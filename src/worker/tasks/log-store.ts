@@ -1,4 +1,4 @@
-import { mkdirSync, readdirSync, statfsSync, statSync } from 'node:fs';
+import { mkdirSync, readdirSync, rmSync, statfsSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fromFileName, toFileName } from '../../../system/entries.ts';
 import type { MonotonicTime, WallTime } from '../../model/time.ts';
@@ -15,6 +15,9 @@ interface Entry {
   readonly log: StoredLog;
   readonly taskId: string;
   readonly retentionMs: number;
+  /** Whether the task has a `logRetention`. Logs of earlier processes do not record that. */
+  hasOwnRetention: boolean;
+  pool: Pool;
   /** null while the attempt runs. */
   finishedAt: MonotonicTime | null;
 }
@@ -26,11 +29,13 @@ interface Pool {
   bytes: number;
 }
 
-/** How long a log is kept after the end of its attempt if its task did not ask for more. */
+/** The least time for which a log is kept after the end of its attempt. */
 const MIN_RETENTION_MS = 60_000;
 /** How long the log of an unsuccessful attempt is kept, and how many such logs are kept. */
 const UNSUCCESSFUL_RETENTION_MS = 86_400_000;
 const MAX_UNSUCCESSFUL_LOGS = 1000;
+/** How long the log and the files of a success are kept, while there is room. */
+export const SUCCESS_RETENTION_MS = 7 * 86_400_000;
 const SWEEP_MS = 60_000;
 /**
  * The logs that tasks have asked to keep can use this share of the space before they have to make
@@ -44,16 +49,20 @@ const DEFAULT_MAX_BYTES = 1 << 30;
 const DEFAULT_DISK_SHARE = 0.1;
 /** EPOCH-RETENTION_MS-TASK_ID.log, and for a later part EPOCH-RETENTION_MS-TASK_ID@POSITION.log */
 const NAME = /^(\d+)-(\d+)-([^@]+)(?:@(\d+))?\.log$/;
+/** The empty file EPOCH.succeeded tells the next process that a log is that of a success. */
+const SUCCESS_MARK = /^(\d+)\.succeeded$/;
 
 /** Whether the task asked to keep the log. */
-const isRetained = ({ retentionMs }: Entry): boolean => retentionMs > MIN_RETENTION_MS;
+const isRetained = ({ retentionMs }: Pick<Entry, 'retentionMs'>): boolean =>
+  retentionMs > MIN_RETENTION_MS;
 const sumBytes = (entries: readonly Entry[]): number =>
   entries.reduce((sum, { log }) => sum + log.bytes, 0);
 
 /**
- * The logs on this worker's disk. A log is kept for as long as its task asked. By default that is a
- * minute, or a day if its attempt did not succeed. When the space is used up, the largest
- * running log loses its oldest part, or else the oldest finished log does.
+ * The logs on this worker's disk. A log is kept for as long as its task asked. By default that is
+ * seven days, or a day if its attempt did not succeed. When the space is used up, the logs of those
+ * successes go first. After them, the largest running log loses its oldest part, or else the oldest
+ * finished log does.
  */
 export class LogStore implements OutputStoreFactory {
   readonly #directory: string;
@@ -65,7 +74,8 @@ export class LogStore implements OutputStoreFactory {
   /** The epochs of the logs that are kept for a day, oldest first. */
   readonly #unsuccessful = new Set<number>();
   readonly #running = new Set<Entry>();
-  /** The logs that tasks asked to keep, and all others. */
+  /** The logs that tasks asked to keep, those of the other successes, and all others. */
+  readonly #successes: Pool = { entries: new Set(), bytes: 0 };
   readonly #retained: Pool = { entries: new Set(), bytes: 0 };
   readonly #others: Pool = { entries: new Set(), bytes: 0 };
   #timer: Timer;
@@ -91,36 +101,45 @@ export class LogStore implements OutputStoreFactory {
   }
 
   #loadExisting(): void {
-    const found = readdirSync(this.#directory)
-      .map(parseFileName)
-      .filter((part) => part !== null);
+    const files = readdirSync(this.#directory);
+    const succeeded = new Set(
+      files.flatMap((file) => SUCCESS_MARK.exec(file)?.[1] ?? []).map(Number),
+    );
+    const found = files.map(parseFileName).filter((part) => part !== null);
     found.sort((a, b) => a.epoch - b.epoch || a.from - b.from);
 
     for (const { file, epoch, retentionMs, taskId, from } of found) {
       const { size, mtimeMs } = statSync(join(this.#directory, file));
       const entry = this.#entries.get(epoch) ?? this.#add(epoch, retentionMs, taskId);
-      this.#poolOf(entry).bytes += entry.log.addPart(from, size);
+      entry.pool.bytes += entry.log.addPart(from, size);
       entry.finishedAt =
         this.clock.nowMs() - Math.max(0, this.clock.wallMs() - (mtimeMs as WallTime));
       // Keep the log as unsuccessful, because its attempt may have been lost with the earlier
       // process.
-      if (!isRetained(entry)) this.#markUnsuccessful(epoch);
+      if (!isRetained(entry) && !succeeded.has(epoch)) this.#markUnsuccessful(epoch);
+    }
+
+    for (const epoch of succeeded) {
+      const entry = this.#entries.get(epoch);
+      if (entry === undefined) this.#setSuccessMark(epoch, false);
+      else if (!isRetained(entry)) this.#move(entry, this.#successes);
     }
     for (const { log } of this.#retained.entries) this.#retained.bytes += log.roundUp();
   }
 
   /** The size of all logs. */
   get bytes(): number {
-    return this.#retained.bytes + this.#others.bytes;
+    return this.#retained.bytes + this.#successes.bytes + this.#others.bytes;
   }
 
-  #poolOf(entry: Entry): Pool {
-    return isRetained(entry) ? this.#retained : this.#others;
+  get maxBytes(): number {
+    return this.#maxBytes;
   }
 
   open({ taskId, epoch, logRetention }: Assignment): StoredLog {
     this.#remove(epoch);
     const entry = this.#add(epoch, Math.max(logRetention, MIN_RETENTION_MS), taskId);
+    entry.hasOwnRetention = logRetention > 0;
     this.#running.add(entry);
     return entry.log;
   }
@@ -129,12 +148,15 @@ export class LogStore implements OutputStoreFactory {
    * Continues a log that an earlier process has begun, for an adopted attempt. Null if there is
    * none.
    */
-  reopen({ taskId, epoch }: Assignment): ReopenedStore | null {
+  reopen({ taskId, epoch, logRetention }: Assignment): ReopenedStore | null {
     const entry = this.#entries.get(epoch);
     if (entry?.taskId !== taskId || entry.finishedAt === null) return null;
 
     const writtenAt = this.clock.wallMs() - (this.clock.nowMs() - entry.finishedAt);
     entry.finishedAt = null;
+    entry.hasOwnRetention = logRetention > 0;
+    // The container may have succeeded, and the earlier process was killed before its report.
+    if (entry.pool === this.#successes) this.#move(entry, this.#others);
     this.#running.add(entry);
     this.#unsuccessful.delete(epoch);
     return { store: entry.log, writtenAt };
@@ -158,9 +180,18 @@ export class LogStore implements OutputStoreFactory {
       },
     );
 
-    const entry: Entry = { epoch, log, taskId, retentionMs, finishedAt: null };
+    const pool = isRetained({ retentionMs }) ? this.#retained : this.#others;
+    const entry: Entry = {
+      epoch,
+      log,
+      taskId,
+      retentionMs,
+      hasOwnRetention: false,
+      pool,
+      finishedAt: null,
+    };
     this.#entries.set(epoch, entry);
-    this.#poolOf(entry).entries.add(entry);
+    pool.entries.add(entry);
     return entry;
   }
 
@@ -184,6 +215,27 @@ export class LogStore implements OutputStoreFactory {
       this.#remove(epoch);
     } else if (how === 'unsuccessful') {
       this.#markUnsuccessful(epoch);
+    } else if (!entry.hasOwnRetention) {
+      this.#move(entry, this.#successes);
+      this.#setSuccessMark(epoch, true);
+    }
+  }
+
+  #move(entry: Entry, pool: Pool): void {
+    entry.pool.entries.delete(entry);
+    entry.pool.bytes -= entry.log.bytes;
+    entry.pool = pool;
+    pool.entries.add(entry);
+    pool.bytes += entry.log.bytes;
+  }
+
+  #setSuccessMark(epoch: number, isSet: boolean): void {
+    const path = join(this.#directory, `${epoch}.succeeded`);
+    try {
+      if (isSet) writeFileSync(path, '');
+      else rmSync(path, { force: true });
+    } catch {
+      // Without its mark, the log is kept for a day after a restart. A stray mark does no harm.
     }
   }
 
@@ -225,7 +277,7 @@ export class LogStore implements OutputStoreFactory {
   #reserve(entry: Entry, bytes: number): boolean {
     if (bytes > this.#maxBytes) return false;
     this.#makeRoom(bytes);
-    this.#poolOf(entry).bytes += bytes;
+    entry.pool.bytes += bytes;
     return true;
   }
 
@@ -242,8 +294,7 @@ export class LogStore implements OutputStoreFactory {
    * million.
    */
   #freeSome(): void {
-    const areRetainedOverShare = this.#retained.bytes > this.#maxBytes * RETAINED_SHARE;
-    const pool = areRetainedOverShare || this.#others.bytes === 0 ? this.#retained : this.#others;
+    const pool = this.#choosePoolToShrink();
 
     const running = [...this.#running].filter((entry) => pool.entries.has(entry));
     const [largest] = running.sort((a, b) => b.log.bytes - a.log.bytes);
@@ -257,12 +308,23 @@ export class LogStore implements OutputStoreFactory {
     if (log.bytes === 0 && finishedAt !== null) this.#remove(epoch);
   }
 
+  #choosePoolToShrink(): Pool {
+    if (this.#successes.entries.size > 0) return this.#successes;
+    const areRetainedOverShare = this.#retained.bytes > this.#maxBytes * RETAINED_SHARE;
+    return areRetainedOverShare || this.#others.bytes === 0 ? this.#retained : this.#others;
+  }
+
+  #getKeptMs({ epoch, pool, retentionMs }: Entry): number {
+    if (pool === this.#successes) return SUCCESS_RETENTION_MS;
+    return this.#unsuccessful.has(epoch) ? UNSUCCESSFUL_RETENTION_MS : retentionMs;
+  }
+
   /** Deletes the logs whose time is over. */
   #sweep(): void {
     const nowMs = this.clock.nowMs();
-    for (const [epoch, { finishedAt, retentionMs }] of this.#entries) {
-      const keptMs = this.#unsuccessful.has(epoch) ? UNSUCCESSFUL_RETENTION_MS : retentionMs;
-      if (finishedAt !== null && finishedAt + keptMs <= nowMs) this.#remove(epoch);
+    for (const [epoch, entry] of this.#entries) {
+      const { finishedAt } = entry;
+      if (finishedAt !== null && finishedAt + this.#getKeptMs(entry) <= nowMs) this.#remove(epoch);
     }
     this.#timer = this.clock.after(SWEEP_MS, () => this.#sweep());
   }
@@ -273,9 +335,10 @@ export class LogStore implements OutputStoreFactory {
     this.#entries.delete(epoch);
     this.#unsuccessful.delete(epoch);
     this.#running.delete(entry);
-    this.#poolOf(entry).entries.delete(entry);
-    this.#poolOf(entry).bytes -= entry.log.bytes;
+    entry.pool.entries.delete(entry);
+    entry.pool.bytes -= entry.log.bytes;
     entry.log.remove();
+    if (entry.pool === this.#successes) this.#setSuccessMark(epoch, false);
   }
 }
 

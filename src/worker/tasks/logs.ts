@@ -1,3 +1,4 @@
+import { resolve } from 'node:path';
 import { TransientMap } from '../../cluster/state/util/transient-map.ts';
 import type { LogRequest, LogResponse } from '../../protocol/schemas/logs.ts';
 import type { Assignment } from '../../protocol/schemas/workers.ts';
@@ -6,6 +7,7 @@ import type { Logger } from '../../shared/logger.ts';
 import { callLeader, type LeaderAccess } from '../connection/call-leader.ts';
 import { AttemptOutput, toLogResponse } from '../executors/output.ts';
 import { type AskLeader, removeDeletedLogs } from './deleted-logs.ts';
+import { FileStore } from './file-store.ts';
 import { LogStore } from './log-store.ts';
 import type { OutputPrinter } from './output-printer.ts';
 
@@ -15,7 +17,10 @@ import type { OutputPrinter } from './output-printer.ts';
  */
 const MAX_FINISHED_BYTES = 4 << 20;
 
-/** The output of the attempts of this worker. Managers read it over the worker's connections. */
+/**
+ * The output and the collected files of the attempts of this worker. Managers read both over the
+ * worker's connections.
+ */
 export class TaskLogs {
   readonly #clock: Clock;
   readonly #logger: Logger;
@@ -25,6 +30,8 @@ export class TaskLogs {
   readonly #finished = new Map<number, { output: AttemptOutput; bytes: number }>();
   #finishedBytes = 0;
   #logStore: LogStore | null = null;
+  /** Null if this worker has no disk for collected files. */
+  files: FileStore | null = null;
   readonly #closed = new AbortController();
   /** Null unless the output is also printed to the worker's stdout. */
   readonly printer: OutputPrinter | null;
@@ -35,12 +42,21 @@ export class TaskLogs {
     this.#logger = logger;
   }
 
-  /** From now on, output that does not fit in memory is stored in this directory. */
+  /**
+   * From now on, output that does not fit in memory is stored in this directory. Collected files
+   * are stored beside it, and get as much room again.
+   */
   storeIn(directory: string, maxBytes: number | null = null): void {
     const clock = this.#clock;
     const logger = this.#logger;
     try {
       this.#logStore = new LogStore({ directory, maxBytes, clock, logger });
+      this.files = new FileStore({
+        directory: resolve(directory, '../collected'),
+        maxBytes: this.#logStore.maxBytes,
+        clock,
+        logger,
+      });
     } catch (error) {
       logger.log(
         'warn',
@@ -50,13 +66,14 @@ export class TaskLogs {
     }
   }
 
-  /** From now on, the stored logs of deleted tasks are deleted too. */
+  /** From now on, the stored logs and files of deleted tasks are deleted too. */
   watchDeletions(getLeader: () => LeaderAccess): void {
     if (this.#logStore === null) return;
     const { signal } = this.#closed;
     const ask: AskLeader = (logs) =>
       callLeader(getLeader(), 'findDeletedLogs', { query: {}, body: { logs } }, signal);
     void removeDeletedLogs(this.#logStore, ask, this.#clock, signal);
+    if (this.files !== null) void removeDeletedLogs(this.files, ask, this.#clock, signal);
   }
 
   get diskBytes(): number {
@@ -66,6 +83,7 @@ export class TaskLogs {
   close(): void {
     this.#closed.abort();
     this.#logStore?.close();
+    this.files?.close();
     this.printer?.flush();
   }
 
@@ -112,7 +130,10 @@ export class TaskLogs {
   }
 
   /** Returns null if this worker has no output of the attempt. Never rejects. */
-  async read({ taskId, epoch, from, waitMs, since, maxBytes }: LogRequest): Promise<LogResponse> {
+  async read(request: LogRequest): Promise<LogResponse> {
+    if (request.isForFiles) return this.files?.read(request) ?? null;
+
+    const { taskId, epoch, from, waitMs, since, maxBytes } = request;
     const output = this.#running.get(epoch) ?? this.#finished.get(epoch)?.output;
     if (output !== undefined) return output.read(from, waitMs, this.#clock, since, maxBytes);
 

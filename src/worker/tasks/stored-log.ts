@@ -21,6 +21,9 @@ const MARK_BYTES = 16;
 /** The unit in which common file systems give space to a file. */
 const BLOCK_BYTES = 4096;
 
+export const roundToBlocks = (bytes: number): number =>
+  Math.ceil(bytes / BLOCK_BYTES) * BLOCK_BYTES;
+
 /** The output as it was written, so that people can read the file. */
 const dataPath = (path: string): string => `${path}.log`;
 /** The offsets (8 bytes, big-endian) at which the output switches streams, starting from stdout. */
@@ -88,7 +91,7 @@ export class StoredLog implements OutputStore {
   roundUp(): number {
     const part = this.#parts.at(-1);
     if (part === undefined) return 0;
-    const rest = Math.ceil(part.bytes / BLOCK_BYTES) * BLOCK_BYTES - part.bytes;
+    const rest = roundToBlocks(part.bytes) - part.bytes;
     part.bytes += rest;
     this.bytes += rest;
     return rest;

@@ -392,7 +392,13 @@ export class VirtualCluster {
   async register(
     manager: VirtualManager,
     id: string,
-    more: { slots?: number; incarnation?: string; held?: unknown[]; reads?: boolean } = {},
+    more: {
+      slots?: number;
+      incarnation?: string;
+      held?: unknown[];
+      reads?: boolean;
+      capabilities?: object;
+    } = {},
   ): Promise<RegisterResponse> {
     const response = await this.call(manager, 'registerNode', {
       body: {
@@ -400,6 +406,7 @@ export class VirtualCluster {
         capacity: { cpuMillis: 0, memoryMiB: 0, slots: more.slots ?? 10 },
         incarnation: more.incarnation ?? 'i1',
         held: more.held ?? [],
+        ...(more.capabilities && { capabilities: more.capabilities }),
       },
     });
 

@@ -1,7 +1,7 @@
 /** What the CLI prints for tables and tasks, its exit codes, and the task lines that it reads. */
 import { formatExplanation } from '../../../src/cli/commands/explain.ts';
-import { formatFailure, toTaskExitCode } from '../../../src/cli/commands/run.ts';
 import handlers from '../../../src/cli/lib/sample-handlers.ts';
+import { formatFailure, toTaskExitCode } from '../../../src/cli/lib/tasks/follow.ts';
 import { formatTaskState } from '../../../src/cli/lib/tasks/progress.ts';
 import { parseTaskLine } from '../../../src/cli/lib/tasks/submit-file.ts';
 import {

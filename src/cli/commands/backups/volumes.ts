@@ -15,7 +15,7 @@ import { clusterNowMs } from '../../lib/cluster-clock.ts';
 import { type ClusterFlags, collect, createClusterCommand, withClient } from '../../lib/command.ts';
 import { confirm } from '../../lib/confirm.ts';
 import { omitUndefined } from '../../lib/flags/parse.ts';
-import { printLog } from '../logs.ts';
+import { printLog } from '../../lib/tasks/print-log.ts';
 import { formatBackups } from './stored-backups.ts';
 
 interface RestoreFlags extends ClusterFlags {

@@ -49,6 +49,7 @@ export const SYNTAXES: { readonly [Name in Syntax]: FlagSyntax } = {
     parse: (text, flag, row) => parse.parseNumber(text, flag, ...boundsOf(row)),
   },
   pair: { placeholder: 'NAME=VALUE', parseAll: parse.parsePairs },
+  pattern: { placeholder: 'pattern', example: "'out/*.csv'", parseAll: (texts) => texts },
   rate: { placeholder: 'rate', example: '100/1m or 100/1m,burst=10', parse: parseRate },
   secret: { placeholder: 'name', parseAll: (texts) => texts.map(parse.parseSecretName) },
   signal: { placeholder: 'name', parse: parseSignal },

@@ -6,6 +6,7 @@ import type { TaskView } from '../../../protocol/schemas/tasks.ts';
 import { pause, systemClock } from '../../../shared/clock.ts';
 import { formatErrorLine } from '../../../terminal/text.ts';
 import { formatDependencies, formatProgress } from '../text/describe.ts';
+import type { TaskBar } from './task-bar.ts';
 
 const MIN_POLL_MS = 100;
 const MAX_POLL_MS = 1000;
@@ -19,6 +20,7 @@ export async function printStates(
   taskId: string,
   finished: Promise<unknown>,
   report: (line: string) => void,
+  bar: TaskBar | null = null,
 ): Promise<void> {
   const done = new AbortController();
   const end = (): void => done.abort();
@@ -29,6 +31,7 @@ export async function printStates(
     await pause(systemClock, waitMs, done.signal);
     if (done.signal.aborted) return;
     const task = await client.getTask(taskId).catch(() => null);
+    if (task?.finishedAt === null) await bar?.update(task);
     if (done.signal.aborted) return;
 
     if (task === null || task.finishedAt !== null) continue;

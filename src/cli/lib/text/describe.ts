@@ -9,6 +9,7 @@ import { formatErrorChain } from '../../../model/tasks/error-text.ts';
 import { describePayload } from '../../../model/tasks/payload.ts';
 import { formatPreemptor } from '../../../model/tasks/preemption.ts';
 import { formatSubtasks } from '../../../model/tasks/subtasks.ts';
+import { formatBytes } from '../../../model/text/bytes.ts';
 import { pluralize } from '../../../model/text/counts.ts';
 import { shell } from '../../../model/text/shell.ts';
 import type { WallTime } from '../../../model/time.ts';
@@ -236,7 +237,7 @@ function describeTimes(task: TaskView, wallMs: WallTime): Row[] {
   return rows;
 }
 
-function describeResult({ result }: TaskView): Row[] {
+function describeResult({ id, result }: TaskView): Row[] {
   if (result === null) return [];
 
   const rows: Row[] = [];
@@ -246,6 +247,11 @@ function describeResult({ result }: TaskView): Row[] {
     rows.push(['error', formatErrorChain(result).split(/\r?\n/).map(sanitize).join('\n')]);
   const value = result.value === null ? describePayload(result) : stringifyJson(result.value);
   if (value !== null) rows.push(['value', sanitize(value)]);
+  if (result.files !== undefined) {
+    const { count, bytes } = result.files;
+    const fetch = shell`quorate wait ${id} --output-dir FOLDER`;
+    rows.push(['files', `${count} in ${formatBytes(bytes)}; '${fetch}' fetches them`]);
+  }
   return rows;
 }
 

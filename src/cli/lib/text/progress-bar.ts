@@ -6,6 +6,7 @@ import {
   isTerminal,
   terminalWidth,
 } from '../../../terminal/output.ts';
+import { EndEstimate } from './end-estimate.ts';
 
 /** When the progress first appears, and how often it is updated with and without a terminal. */
 const SILENT_MS = 1000;
@@ -24,6 +25,8 @@ export interface ProgressSnapshot {
   readonly done: number;
   readonly total?: number | null;
   readonly note?: string;
+  /** Whether the work is under way. If this is given, the bar estimates its end. */
+  readonly isAtWork?: boolean;
 }
 
 /**
@@ -35,6 +38,7 @@ export class ProgressBar {
   readonly #snapshot: () => ProgressSnapshot;
   readonly #stream = process.stderr;
   readonly #startedAt = systemClock.nowMs();
+  readonly #estimate = new EndEstimate();
   /** Null after `stop`. */
   #timer: Timer | null = null;
   #isOnScreen = false;
@@ -42,6 +46,7 @@ export class ProgressBar {
   constructor(label: string, snapshot: () => ProgressSnapshot) {
     this.#label = label;
     this.#snapshot = snapshot;
+    this.#estimateLeftMs(snapshot());
     this.#scheduleDraw(SILENT_MS);
   }
 
@@ -67,13 +72,20 @@ export class ProgressBar {
     });
   }
 
+  #estimateLeftMs({ done, total, isAtWork }: ProgressSnapshot): number | null {
+    if (isAtWork === undefined || total == null) return null;
+    return this.#estimate.update(done, total, isAtWork, systemClock.nowMs());
+  }
+
   #draw(): void {
+    const snapshot = this.#snapshot();
     const elapsedMs = systemClock.nowMs() - this.#startedAt;
     const line = formatProgressLine(
       this.#label,
-      this.#snapshot(),
+      snapshot,
       elapsedMs,
       isTerminal(this.#stream) ? terminalWidth(this.#stream) : null,
+      this.#estimateLeftMs(snapshot),
     );
 
     if (!isTerminal(this.#stream)) {
@@ -97,11 +109,13 @@ export function formatProgressLine(
   { done, total = null, note = '' }: ProgressSnapshot,
   elapsedMs: number,
   width: number | null,
+  leftMs: number | null = null,
 ): string {
   const share = total === null || total === 0 ? null : Math.min(1, done / total);
   const numbers = total === null ? formatCount(done) : `${formatCount(done)}/${formatCount(total)}`;
   const percent = share === null ? '' : ` ${Math.floor(share * 100)}%`;
   let tail = `${numbers}${percent}  ${formatDuration(elapsedMs)}`;
+  if (leftMs !== null) tail += `, about ${formatDuration(Math.ceil(leftMs / 1000) * 1000)} left`;
   if (note !== '') tail += `  ${note}`;
   if (width === null) return `${label}: ${tail}`;
 

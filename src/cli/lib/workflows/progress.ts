@@ -119,6 +119,11 @@ interface FollowOptions {
    * If it is given, the output of the tasks is printed too, by default as lines with their names.
    */
   readonly logs?: Partial<WorkflowLogOptions> | undefined;
+  /** Saves the output of the tasks in a folder. */
+  readonly saver?: {
+    readonly saved: number;
+    saveWorkflow(view: WorkflowView): Promise<void>;
+  } | null;
   readonly signal?: AbortSignal;
 }
 
@@ -126,13 +131,14 @@ interface FollowOptions {
 export async function followWorkflow(
   client: Client,
   id: string,
-  { isQuiet, logs, signal }: FollowOptions,
+  { isQuiet, logs, saver, signal }: FollowOptions,
 ): Promise<WorkflowView> {
   let view = await client.workflows.get(id);
   const bar = new ProgressBar(id, () => ({
     done: countEnded(view),
     total: view.size,
-    note: formatCounts(view),
+    note: formatCounts(view) + (saver ? `, ${formatCount(saver.saved)} saved` : ''),
+    isAtWork: view.counts.running > 0,
   }));
   if (isQuiet) bar.stop();
 
@@ -162,6 +168,7 @@ export async function followWorkflow(
         const taskCount = await output.print((task) => changes?.print(task, view));
         wait = Math.max(POLL_MS, Math.ceil(taskCount * POLL_MS_PER_TASK));
       }
+      await saver?.saveWorkflow(view);
       if (view.finishedAt !== null) return view;
 
       signal?.throwIfAborted();

@@ -6,17 +6,19 @@ const LINE_FEED = 0x0a;
 /** The browser has this long to begin saving the file. */
 const URL_LIFETIME_MS = 60_000;
 
+export function saveBlob(blob: Blob, fileName: string): void {
+  const link = document.createElement('a');
+  link.href = URL.createObjectURL(blob);
+  link.download = fileName;
+  link.click();
+  setTimeout(() => URL.revokeObjectURL(link.href), URL_LIFETIME_MS);
+}
+
 /** A button that saves the whole log of a task as a file. */
 export function Download({ id, hasTimes }: { readonly id: string; readonly hasTimes: boolean }) {
   const { busy, error, run } = useAction();
 
-  const download = async (): Promise<void> => {
-    const link = document.createElement('a');
-    link.href = URL.createObjectURL(await readFile(id, hasTimes));
-    link.download = `${id}.log`;
-    link.click();
-    setTimeout(() => URL.revokeObjectURL(link.href), URL_LIFETIME_MS);
-  };
+  const download = async (): Promise<void> => saveBlob(await readFile(id, hasTimes), `${id}.log`);
 
   return (
     <>

@@ -36,6 +36,7 @@ import { secretHandlers } from './services/secrets.ts';
 import { serviceHandlers } from './services/services.ts';
 import { taskStreamHandlers } from './steps/stream.ts';
 import { deleteHandlers } from './tasks/delete.ts';
+import { fileHandlers } from './tasks/files.ts';
 import { logHandlers } from './tasks/logs.ts';
 import { purgeHandlers } from './tasks/purge.ts';
 import { taskHandlers } from './tasks/tasks.ts';
@@ -52,6 +53,7 @@ export function createHandlers(options: HandlersOptions): ApiHandlers {
     ...bulkHandlers(options),
     ...workflowHandlers(options),
     ...logHandlers(options),
+    ...fileHandlers(options),
     ...scheduleHandlers(options),
     ...serviceHandlers(options),
     ...deploymentHandlers(options),

@@ -34,7 +34,7 @@ export function needsDecoding({ headers }: FastifyRequest, response: unknown): b
 }
 
 function toBody(name: string, value: unknown): { type: string; body: string | Buffer } {
-  if (name === 'getLog') {
+  if (name === 'getLog' || name === 'getFiles') {
     const { outputBytes, ...page } = value as RawOutput;
     if (outputBytes) return { type: LOG_FRAME_TYPE, body: encodeFrame(page, outputBytes) };
   }

@@ -1,4 +1,5 @@
 import type { FastifyInstance } from 'fastify';
+import { readArchive } from '../../../client/tasks/files.ts';
 import { contracts, type RequestInput } from '../../../protocol/http.ts';
 import { parseStamp, takesStamp } from '../../../protocol/late-write-headers.ts';
 import type { Route } from '../../../protocol/routes/route.ts';
@@ -13,6 +14,8 @@ import { LargeLogPages } from './log-pages.ts';
 import type { Replies } from './replies.ts';
 import type { SubmitSockets } from './submit-sockets.ts';
 import { queryCoercion } from './validate.ts';
+
+const TAR_TYPE = 'application/x-tar';
 
 export interface RoutesOptions extends LocalServerOptions {
   readonly assignments: AssignmentStreams;
@@ -42,7 +45,8 @@ export function registerRoutes(app: FastifyInstance, options: RoutesOptions): vo
         coerceQuery(query as { [name: string]: unknown });
         const input = getInputParser(name)({ params, query, body });
         if (name === 'submitTasks' || name === 'getTask') submitSockets?.offer(name, reply);
-        if (name === 'getLog') context.maxLogBytes = largeLogPages.admit(reply);
+        if (name === 'getLog' || name === 'getFiles')
+          context.maxLogBytes = largeLogPages.admit(reply);
 
         if (name === 'watchAssignments')
           void assignments.serve(input as RequestInput<'watchAssignments'>, context);
@@ -55,10 +59,41 @@ export function registerRoutes(app: FastifyInstance, options: RoutesOptions): vo
             context,
             replies,
           );
+        else if (name === 'getFiles' && request.headers.accept?.includes(TAR_TYPE))
+          void sendBytes(
+            name,
+            openArchive(options, input as RequestInput<'getFiles'>, context),
+            context,
+            replies,
+          );
         else replies.send(name, clock.nowMs(), handle(input, context), reply);
       },
     });
   }
+}
+
+/**
+ * All pages of a task's files. The first page is read before the response begins, so that the usual
+ * errors get their status.
+ */
+async function openArchive(
+  { handlers, clock }: RoutesOptions,
+  input: RequestInput<'getFiles'>,
+  context: CallContext,
+): Promise<AsyncIterable<Uint8Array>> {
+  const fetchPage = (from: number) => handlers.getFiles({ ...input, query: { from } }, context);
+  const first = await fetchPage(0);
+  return readArchive(
+    input.params.id,
+    async (from) => (from === 0 ? first : fetchPage(from)),
+    clock,
+  );
+}
+
+function chooseType(name: RouteName, query: object): string {
+  if (name === 'getFiles') return TAR_TYPE;
+  // A request with an id downloads a stored backup, which stays encrypted.
+  return 'id' in query ? 'application/octet-stream' : 'application/gzip';
 }
 
 /** Streams bytes. A failure destroys the connection, so that the client sees the truncation. */
@@ -74,9 +109,7 @@ async function sendBytes(
 
     reply.hijack();
     replies.count(name, 200);
-    // A request with an id downloads a stored backup, which stays encrypted.
-    const isEncrypted = 'id' in (request.query as object);
-    const type = isEncrypted ? 'application/octet-stream' : 'application/gzip';
+    const type = chooseType(name, request.query as object);
     raw.writeHead(200, { 'content-type': type, 'cache-control': 'no-store' });
 
     for await (const chunk of bytes) {

@@ -38,6 +38,7 @@ import {
 } from '../executor.ts';
 import { exclusiveUnsupported } from '../watchdog.ts';
 import type { ContainerState } from './api-types.ts';
+import { collectFromContainer } from './collect.ts';
 import { startContainerCommand } from './command.ts';
 import { ContainerMeter } from './container-meter.ts';
 import { ContainerSetup } from './container-setup.ts';
@@ -578,8 +579,9 @@ export class ContainerAttempt implements RunningAttempt {
     if (this.#stopReason !== null && !ranToEnd)
       return stoppedOutcome(this.#stopReason, this.#assignment.timeout, fields);
 
-    return toExitOutcome(this.#assignment, this.#context, {
-      id: this.#id as string,
+    const id = this.#id as string;
+    const outcome = await toExitOutcome(this.#assignment, this.#context, {
+      id,
       fields,
       isOomReported: OOMKilled,
       earlierOomKills: this.#earlierOomKills,
@@ -587,6 +589,8 @@ export class ContainerAttempt implements RunningAttempt {
       wasUnobserved: this.#exitedUnobserved,
       hadLiveRestore: this.#hadLiveRestore,
     });
+    const { docker } = this.#context;
+    return collectFromContainer(outcome, this.#assignment, this.#hooks, { docker, id });
   }
 
   async #errorToOutcome(error: Error): Promise<ExecutionOutcome> {

@@ -74,6 +74,8 @@ interface AttemptContext extends AttemptPlan {
   readonly clock: Clock;
   readonly logger: Logger;
   readonly launchers: Launchers;
+  /** Adds the files to a success, or makes it a failure. Null if the task collects nothing. */
+  readonly collect: ((success: ExecutionOutcome) => Promise<ExecutionOutcome>) | null;
   readonly onFinished: () => void;
 }
 
@@ -310,6 +312,13 @@ export class ExecAttempt implements RunningAttempt, ProgramEvents {
     this.#launcher = null;
     this.#timer?.cancel();
     this.#context.group?.remove();
+
+    const { collect } = this.#context;
+    if (collect === null || outcome.state !== 'succeeded') this.#resolve(outcome);
+    else void collect(outcome).then((collected) => this.#resolve(collected));
+  }
+
+  #resolve(outcome: ExecutionOutcome): void {
     this.#context.onFinished();
     this.#done.resolve(outcome);
   }

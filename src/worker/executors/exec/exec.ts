@@ -36,6 +36,7 @@ import { isResultPurged, RESULTS_FILE, writeResults } from '../results.ts';
 import { Watchdog } from '../watchdog.ts';
 import { MISSING_STDIN, WORK_DIRECTORY } from '../work-directory.ts';
 import { type AttemptPlan, ExecAttempt } from './attempt.ts';
+import { collectFromProgram } from './collect.ts';
 import type { ExecUser } from './exec-user.ts';
 import type { Isolation, Program } from './launcher.ts';
 import { LauncherPool } from './launchers.ts';
@@ -186,7 +187,7 @@ export class ExecExecutor implements Executor {
     const mayHaveReferences =
       assignment.config !== undefined || assignment.secretValues !== undefined;
     const isInstance = allocated.instance !== undefined;
-    const needsWork = hasSentFolder(givenRun);
+    const needsWork = hasSentFolder(givenRun) || givenRun.collect !== undefined;
     let run = givenRun;
     let filesDirectory: string | null = null;
     let resultsFile: number | undefined;
@@ -235,11 +236,8 @@ export class ExecExecutor implements Executor {
     }
   }
 
-  #launch(
-    plan: AttemptPlan,
-    { output, onStarted }: ExecutorHooks,
-    sandbox: Sandbox | undefined,
-  ): ExecAttempt {
+  #launch(plan: AttemptPlan, hooks: ExecutorHooks, sandbox: Sandbox | undefined): ExecAttempt {
+    const { output, onStarted } = hooks;
     const { clock, logger } = this.#options;
     const { scratch } = plan.program;
     const attempt: ExecAttempt = new ExecAttempt({
@@ -249,6 +247,10 @@ export class ExecExecutor implements Executor {
       clock,
       logger,
       launchers: sandbox === undefined ? this.#launchers : this.#launchers.within(sandbox, scratch),
+      collect:
+        plan.settings.collect.length === 0
+          ? null
+          : (success) => collectFromProgram(success, plan, hooks),
       onFinished: () => {
         this.#running.delete(attempt);
         const remove = (): Promise<void> => this.#scratches.remove(scratch);

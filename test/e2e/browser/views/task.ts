@@ -1,4 +1,6 @@
 /** The page of one task: its data, errors, links and actions, for every kind of task. */
+import { readFileSync } from 'node:fs';
+import { buffer } from 'node:stream/consumers';
 import type { Locator, Page } from 'playwright-core';
 import type { Test } from '../../../support/exact-tap.ts';
 import { containing } from '../../../support/pattern.ts';
@@ -33,6 +35,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
     await t.test('errors, cancel and retry', (t) => checkErrors(t, demo, show));
     await t.test('programs, containers, workflows, services', (t) => checkKinds(t, demo, show));
     await t.test('no retry that would be refused', (t) => checkRefusedRetries(t, demo, show));
+    await t.test('collected files', (t) => checkFiles(t, demo, show));
     await t.test('signals', (t) => checkSignals(t, demo, show));
     await t.test('steps whose response is lost', (t) => checkLostSteps(t, show, page));
     await t.test('steps and waits', (t) => checkSteps(t, demo, show));
@@ -43,6 +46,20 @@ export default async (t: Test, demo: Demo): Promise<void> => {
 };
 
 type Show = (id: string) => Promise<Page>;
+
+async function checkFiles(t: Test, demo: Demo, show: Show): Promise<void> {
+  const { client } = demo;
+  const argv = ['sh', '-c', 'head -c 200000 /dev/urandom > data'];
+  await client.submit({ ...own, id: 'collector', run: { type: 'exec', argv, collect: ['data'] } });
+  await client.waitFor('collector');
+
+  const page = await show('collector');
+  const begun = page.waitForEvent('download');
+  await button(page, 'Download files').click();
+  const saved = readFileSync(await (await begun).path());
+  t.ok(saved.equals(await buffer(client.readFiles('collector'))), 'the download is the archive');
+  await demo.inspect(t, page, 'task-files');
+}
 
 async function checkRefusedRetries(t: Test, { client }: Demo, show: Show): Promise<void> {
   const member = { ...own, run: handler('heartbeat') };

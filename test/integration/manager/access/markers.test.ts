@@ -97,6 +97,7 @@ const CASES: Partial<Record<RouteName, readonly Request[]>> = {
     (request) => ({ ...request, query: { wait: 0 } }),
   ),
   getLog: PLAIN,
+  getFiles: PLAIN,
   getStream: PLAIN,
   cancelTask: EMPTY_BODY,
   retryTask: [{}, { params: { id: 'mixed:own' }, query: { dependents: 'retry' } }],

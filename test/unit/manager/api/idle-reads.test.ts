@@ -35,6 +35,7 @@ const getRequests = (
   ],
   getTask: eachConsistency((query) => sim.call(manager, 'getTask', { params: { id: 'a' }, query })),
   getLog: eachConsistency((query) => sim.call(manager, 'getLog', { params: { id: 'a' }, query })),
+  getFiles: [() => sim.call(manager, 'getFiles', { params: { id: 'a' } })],
   getStream: [() => sim.call(manager, 'getStream', { params: { id: 'a' } })],
   listCheckpoints: [() => sim.call(manager, 'listCheckpoints', { params: { id: 'a' } })],
   explainTask: [() => sim.call(manager, 'explainTask', { params: { id: 'a' } })],
@@ -165,6 +166,7 @@ async function assertPromptReads(
   overrides: Partial<Record<ReadRoute, string>>,
 ): Promise<void> {
   const expected: Partial<Record<ReadRoute, string>> = {
+    getFiles: 'taskNotFinished',
     getSchedule: 'scheduleNotFound',
     getVolume: 'volumeNotFound',
     listBackups: 'storeNotSet',
@@ -209,6 +211,7 @@ const UNKNOWN_SESSION = 1;
 const EMPTY_CLUSTER_CODES = {
   getTask: 'taskNotFound',
   getLog: 'taskNotFound',
+  getFiles: 'taskNotFound',
   getStream: 'taskNotFound',
   explainTask: 'taskNotFound',
   listCheckpoints: 'taskNotFound',

@@ -29,7 +29,11 @@ import {
   versionsOf,
 } from '../../../../src/model/options/option.ts';
 import { QUEUE_ROWS } from '../../../../src/model/options/queue.ts';
-import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../../../src/model/options/run.ts';
+import {
+  CONTAINER_ROWS,
+  PROGRAM_ROWS,
+  SERVICE_CONTAINER_ROWS,
+} from '../../../../src/model/options/run.ts';
 import { SCHEDULE_ROWS } from '../../../../src/model/options/schedule.ts';
 import { SERVICE_ROWS } from '../../../../src/model/options/service.ts';
 import { REQUEST_ROWS } from '../../../../src/model/options/task.ts';
@@ -87,6 +91,7 @@ const SAMPLES: { readonly [Name in Exclude<Syntax, 'choice'>]: readonly Sample[]
   mount: [['/a:/b', [MOUNT], [{ ...MOUNT, readOnly: false }]]],
   number: verbatim(0.5, 7),
   pair: [['A=1', { A: '1' }]],
+  pattern: [['out/*', ['out/*']]],
   rate: [['5/1m', { max: 5, per: '1m' }, { max: 5, per: 60_000, burst: null }]],
   secret: [['KEY', ['KEY']]],
   signal: [['int', 'SIGINT']],
@@ -218,7 +223,10 @@ for (const { rows, base, flags, parents } of KINDS)
         t.same(valueAt(inherited.view, path), shown, 'from the defaults of its queue');
       }
 
-      if (traits.includes('service') || rows === CONTAINER_ROWS) {
+      if (
+        traits.includes('service') ||
+        (rows === CONTAINER_ROWS && `${flag.path[0]}` in SERVICE_CONTAINER_ROWS)
+      ) {
         const run = base === PROGRAM ? { command: ['true'] } : { image: 'alpine' };
         const definition = { ...run, exclusive: true, ...toOptions(input) };
         t.ok(matches(ServiceDefinitionSchema, definition), 'a service accepts it');

@@ -1,6 +1,7 @@
+import { readdirSync } from 'node:fs';
 import { silentLogger } from '../../../../src/shared/logger.ts';
 import { LogStore } from '../../../../src/worker/tasks/log-store.ts';
-import t from '../../../support/exact-tap.ts';
+import t, { type Test } from '../../../support/exact-tap.ts';
 import { ManualClock } from '../../../support/manual-clock.ts';
 
 t.test('a log is kept for its retention time, even if the wall clock jumps', async (t) => {
@@ -25,4 +26,48 @@ t.test('a log is kept for its retention time, even if the wall clock jumps', asy
     t.equal(logs.find('a', 1), null);
     logs.close();
   }
+});
+
+const DAY_MS = 86_400_000;
+
+function openStore(t: Test, directory: string) {
+  const clock = new ManualClock();
+  clock.wallOffsetMs += Date.now() - clock.wallMs();
+  const logs = new LogStore({ directory, maxBytes: 1 << 20, clock, logger: silentLogger });
+  t.teardown(() => logs.close());
+
+  const write = (epoch: number, how: 'truncated' | 'unsuccessful', logRetention = 0): void => {
+    const log = logs.open({ taskId: 'a', epoch, logRetention } as never);
+    log.append('stdout', Buffer.alloc(300_000));
+    log.end();
+    logs.markFinished(epoch, how);
+  };
+  return { clock, write, listEpochs: () => logs.list().map(({ epoch }) => epoch) };
+}
+
+t.test('the log of a success is kept for seven days, unless its task says otherwise', async (t) => {
+  const directory = t.testdir();
+  const first = openStore(t, directory);
+  first.write(1, 'truncated');
+  first.write(2, 'truncated', 10_000);
+  first.write(3, 'unsuccessful');
+  await first.clock.advance(180_000);
+  t.same(first.listEpochs(), [1, 3]);
+
+  const restarted = openStore(t, directory);
+  await restarted.clock.advance(6.9 * DAY_MS);
+  t.same(restarted.listEpochs(), [1]);
+  await restarted.clock.advance(0.2 * DAY_MS);
+  t.same(readdirSync(directory), []);
+});
+
+t.test('the logs of successes go first when room is short', async (t) => {
+  const { write, listEpochs } = openStore(t, t.testdir());
+  write(1, 'unsuccessful');
+  for (const epoch of [2, 3, 4, 5]) write(epoch, 'truncated');
+  t.same(listEpochs(), [1, 4, 5]);
+
+  write(6, 'truncated', DAY_MS);
+  write(7, 'unsuccessful');
+  t.same(listEpochs(), [1, 6, 7]);
 });

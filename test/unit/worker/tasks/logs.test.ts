@@ -257,7 +257,7 @@ t.test('on a full disk, the oldest finished log is deleted, even that of a failu
   writeLines(oldest, 200);
   logs.end(assignment(oldest), FAILED);
   writeLines(newer, 1500);
-  logs.end(assignment(newer), SUCCEEDED);
+  logs.end(assignment(newer), FAILED);
   t.ok(hasOldest());
 
   writeLines(running, 700);
@@ -285,7 +285,7 @@ t.test('logs with logRetention give way once they have three quarters of the spa
   const { logs, writeLines, checkKeptLines } = openSmallDisk(t);
   const [ordinary, first, second] = [1, 2, 3];
   writeLines(ordinary, 300);
-  logs.end(assignment(ordinary));
+  logs.end(assignment(ordinary), FAILED);
 
   writeLines(first, 1200, { logRetention: HOUR_MS });
   logs.end(assignment(first));
@@ -296,16 +296,16 @@ t.test('logs with logRetention give way once they have three quarters of the spa
   t.same([await checkKeptLines(first), await checkKeptLines(second)], [800, 800]);
 });
 
-t.test('a finished log is deleted after a minute, or after its logRetention', async (t) => {
+t.test('a finished log is deleted after its logRetention, but at least a minute', async (t) => {
   const { clock, directory, logs, writeLines } = openSmallDisk(t);
   // The name of each file begins with the epoch.
   const listStoredEpochs = (): number[] =>
     [...new Set(readdirSync(directory).map((name) => Number.parseInt(name, 10)))].sort();
-  const [ordinary, retained] = [1, 2];
-  writeLines(ordinary, 200);
+  const [brief, retained] = [1, 2];
+  writeLines(brief, 200, { logRetention: 1000 });
   writeLines(retained, 200, { logRetention: HOUR_MS });
-  for (const epoch of [ordinary, retained]) logs.end(assignment(epoch));
-  t.same(listStoredEpochs(), [ordinary, retained]);
+  for (const epoch of [brief, retained]) logs.end(assignment(epoch));
+  t.same(listStoredEpochs(), [brief, retained]);
 
   // The worker looks for expired logs once a minute, so a deletion can take two minutes.
   await clock.advance(130_000);

@@ -165,8 +165,12 @@ type ReportedResult = NonNullable<EndedItem['result']>;
 function withoutValue(reported: ReportedResult): AttemptResult {
   const result = pickFields(NO_RESULT, reported as Partial<typeof NO_RESULT>);
   result.value = null;
-  const { outputTimes } = reported;
+  const { outputTimes, files } = reported;
   if (outputTimes !== undefined) Object.assign(result, { outputTimes });
+  if (files !== undefined) {
+    const { count, bytes, sha256 } = files;
+    Object.assign(result, { files: { count, bytes, sha256 } });
+  }
 
   if (result.errors.length > 0 && measureJson(result.errors, MAX_JSON_DEPTH) > MAX_ERRORS_BYTES)
     result.errors = result.errors.map(({ frames: _, members: _m, ...rest }) => rest);

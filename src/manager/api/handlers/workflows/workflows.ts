@@ -193,7 +193,9 @@ export function workflowHandlers(options: HandlersOptions) {
       const isInStage = await selectStage(owner, query.stage);
 
       const { state } = replica;
-      const { matrix } = workflowOf(owner) ?? {};
+      const { matrix, inputs, template } = workflowOf(owner) ?? {};
+      // The input of a handler is part of its own task.
+      const texts = template?.run.type === 'handler' ? undefined : inputs;
       const isInState = selectState(query.state);
       const { views, next } = takePage(
         clock,
@@ -212,6 +214,7 @@ export function workflowHandlers(options: HandlersOptions) {
             ...(pendingReason && { pendingReason }),
             ...(isRetrying(state, id) && { retrying: true as const }),
             ...(task !== null && hasEmptyLog(task) && { hasEmptyLog: true as const }),
+            ...(texts && { input: texts[index] as string }),
             ...(matrix && { matrix: getCombination(matrix, index) }),
           };
         },

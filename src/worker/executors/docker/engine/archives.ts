@@ -51,6 +51,14 @@ export class ArchiveCalls {
       .catch(ignoreStatus(404));
   }
 
+  /** Opens a container's path as a tar archive, which the caller must read or destroy. */
+  open(id: string, path: string): Promise<Readable> {
+    return this.#engine.request(
+      (docker) => docker.getContainer(id).getArchive({ path }) as Promise<Readable>,
+      NO_TIMEOUT,
+    );
+  }
+
   /** Like `read`, but returns a response that has only the headers. */
   async head(id: string, path: string): Promise<Readable | null> {
     const response = await this.#engine

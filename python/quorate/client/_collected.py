@@ -1,0 +1,93 @@
+"""Saves the files that a task has collected. src/client/tasks/files.ts has the same rules."""
+
+from __future__ import annotations
+
+import base64
+import errno
+import hashlib
+import os
+import shutil
+import tarfile
+import tempfile
+import time
+import uuid
+from pathlib import Path
+from typing import IO, Any
+
+from .._errors import QuorateError
+from ._managers import Managers
+
+_MAX_TRIES = 3
+"""A busy worker can miss one request, which must not end a long download."""
+_RETRY_SECONDS = 0.5
+
+
+def save_files(managers: Managers, id: str, directory: str | os.PathLike[str]) -> list[str]:
+    target = Path(directory).resolve()
+    partial = target.with_name(f"{target.name}.partial-{uuid.uuid4()}")
+    partial.mkdir(parents=True)
+    try:
+        # The system's temporary folder may be in memory, and too small for the archive.
+        with tempfile.TemporaryFile(dir=target.parent) as archive:
+            _download(managers, id, archive)
+            archive.seek(0)
+            paths = _unpack(id, archive, partial)
+        _place(partial, target)
+        return paths
+    finally:
+        shutil.rmtree(partial, ignore_errors=True)
+
+
+def _download(managers: Managers, id: str, archive: IO[bytes]) -> None:
+    checksum = hashlib.sha256()
+    page: dict[str, Any] = {"next": 0}
+    while page["next"] is not None:
+        page = _fetch_page(managers, id, page["next"])
+        data = base64.b64decode(page["data"])
+        checksum.update(data)
+        archive.write(data)
+
+    if checksum.hexdigest() != page["sha256"]:
+        raise _damaged(id)
+
+
+def _fetch_page(managers: Managers, id: str, offset: int, tries: int = _MAX_TRIES) -> dict[str, Any]:
+    try:
+        page: dict[str, Any] = managers.call("getFiles", id, query={"from": offset})
+        return page
+    except QuorateError as error:
+        if error.code != "filesUnavailable" or tries == 1:
+            raise
+    time.sleep(_RETRY_SECONDS)
+    return _fetch_page(managers, id, offset, tries - 1)
+
+
+def _unpack(id: str, archive: IO[bytes], directory: Path) -> list[str]:
+    """Writes only regular files, and only inside `directory`, whatever the node has sent."""
+    paths = []
+    with tarfile.open(fileobj=archive, mode="r:") as entries:
+        for entry in entries:
+            path = (directory / entry.name).resolve()
+            content = entries.extractfile(entry) if entry.isfile() else None
+            if content is None or directory not in path.parents:
+                raise _damaged(id)
+
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.touch(0o755 if entry.mode & 0o100 else 0o644, exist_ok=False)
+            with path.open("wb") as file:
+                shutil.copyfileobj(content, file)
+            paths.append(entry.name)
+    return paths
+
+
+def _place(partial: Path, target: Path) -> None:
+    try:
+        partial.rename(target)
+    except OSError as error:
+        if error.errno not in (errno.ENOTEMPTY, errno.EEXIST, errno.ENOTDIR):
+            raise
+        raise QuorateError(f"{target} is not empty: name a new folder", code="invalidRequest") from None
+
+
+def _damaged(id: str) -> QuorateError:
+    return QuorateError(f"the files of task {id} are damaged on their node: run it again", code="filesGone")

@@ -1,0 +1,45 @@
+/** Runs the commands of the guide to batch jobs in a copy of examples/sweep. */
+import { execFileSync } from 'node:child_process';
+import { cpSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { environmentFor, TestCluster } from '../../support/e2e/cluster.ts';
+import { BLOCKS, Terminal } from '../../support/e2e/pages.ts';
+import t from '../../support/exact-tap.ts';
+import { packageRoot } from '../../support/package-root.ts';
+
+t.setTimeout(600_000);
+
+const findCommands = (heading: string): string[] =>
+  BLOCKS.filter((block) => block.page === 'docs/guides/batch-jobs.md' && block.heading === heading)
+    .filter(({ language }) => language === 'sh')
+    .map(({ text }) => text.trim());
+
+t.test('the sweep returns a file for each line', async (t) => {
+  const { client, local } = await TestCluster.start(t, {
+    managers: 1,
+    plainText: 'as in the guide',
+  });
+  const terminal = new Terminal(t, environmentFor(local.addresses));
+  const folder = join(terminal.home, 'sweep');
+  cpSync(join(packageRoot(), 'examples/sweep'), folder, { recursive: true });
+  const read = (path: string): string => readFileSync(join(folder, 'results', path), 'utf8');
+  const [run = '', wait = ''] = findCommands('Run a sweep');
+
+  await terminal.run(run, folder);
+  t.same(readdirSync(join(folder, 'results')).sort(), ['.quorate-output', '0', '1', '2', '3']);
+  t.equal(read('0/stdout'), 'rate 2.5 ends at 0.6000\n');
+  t.match(JSON.parse(read('3/task.json')), { input: '3.9', state: 'succeeded' });
+
+  const [{ id = '' } = {}] = await client.workflows.list();
+  const orbit = read('2/files/out/orbit.csv');
+  rmSync(join(folder, 'results/2'), { recursive: true });
+  await terminal.run(wait.replace(' ID ', ` ${id} `), folder);
+  t.equal(read('2/files/out/orbit.csv'), orbit);
+
+  const [curl = ''] = findCommands('From your application');
+  await terminal.run(
+    curl.replace('http://127.0.0.1:7101', local.addressOf(1)).replace('ID', id),
+    folder,
+  );
+  t.equal(`${execFileSync('tar', ['-tf', 'files.tar'], { cwd: folder })}`, 'out/orbit.csv\n');
+});

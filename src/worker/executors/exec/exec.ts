@@ -165,6 +165,7 @@ export class ExecExecutor implements Executor {
   readonly close = (): void => {
     for (const attempt of this.#running) attempt.kill();
     this.#launchers.close();
+    this.#scratches.close();
   };
 
   #createControlGroup(

@@ -13,6 +13,7 @@ import {
 import { lstat, readdir } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { dirname, join, resolve } from 'node:path';
+import { pause, systemClock } from '../../../shared/clock.ts';
 import type { Logger } from '../../../shared/logger.ts';
 import type { ResolvedFile } from '../../resources/attempt-resources.ts';
 import { isAlive, OWN_PROCESS_KEY } from '../../resources/processes.ts';
@@ -20,16 +21,25 @@ import { maskDescriptors } from './descriptors.ts';
 import type { ExecUser } from './exec-user.ts';
 
 /**
- * A shell script that removes the directory $0, including read-only subdirectories, unless
- * something is mounted in it. It must run as the directory's owner: another program could swap a
+ * A shell script that removes the directories $0 and $@, including read-only subdirectories, unless
+ * something is mounted in one. It must run as their owner: another program could swap a
  * subdirectory for a link meanwhile, and so make root delete other files.
  *
- * Its three lines look for the directory's name among the mounts, give the owner full rights to all
- * subdirectories, and delete everything from the bottom up.
+ * It looks for the directories' names among the mounts, gives the owner full rights to all
+ * subdirectories, and deletes everything from the bottom up.
  */
-export const REMOVE_SCRATCH = `grep -qsF "/\${0##*/}" /proc/self/mountinfo && exit 1
-find "$0" -xdev -type d ! -perm -700 -exec chmod u+rwx {} ';'
-find "$0" -xdev -depth -delete`;
+export const REMOVE_SCRATCH = `mounts=$(cat /proc/self/mountinfo 2>/dev/null)
+for path in "$0" "$@"; do case $mounts in *"/\${path##*/}"*) exit 1 ;; esac; done
+find "$0" "$@" -xdev -type d ! -perm -700 -exec chmod u+rwx {} ';'
+find "$0" "$@" -xdev -depth -delete`;
+
+/**
+ * PERF: starting that script costs more than deleting a hundred files. So after one start, the
+ * directories of this long share the next.
+ */
+const REMOVAL_INTERVAL_MS = 500;
+
+type Owner = Pick<ExecUser, 'uid' | 'gid'> | null;
 
 /** Creates a temporary directory for each attempt, and removes those of a killed predecessor. */
 export class ScratchDirectories {
@@ -37,6 +47,10 @@ export class ScratchDirectories {
   readonly #prefix: string;
   readonly #user: ExecUser | null;
   readonly #logger: Logger;
+  /** The directories that wait for the next start of the script, and the end of that run. */
+  #batch: { readonly paths: string[]; readonly removed: Promise<void> } | null = null;
+  #nextStartAt = 0;
+  readonly #closed = new AbortController();
 
   constructor(nodeId: string, user: ExecUser | null, logger: Logger) {
     // Workers in different PID namespaces may share /tmp, and look dead to each other. The name is
@@ -92,7 +106,56 @@ export class ScratchDirectories {
       const { uid, gid } = await lstat(path);
       // A directory left by an earlier worker has another owner if `execUser` has changed since.
       const owner = uid === process.getuid?.() ? this.#user : { uid, gid };
-      const shell = spawn('/bin/sh', ['-c', REMOVE_SCRATCH, path], {
+      const isUsualOwner = owner?.uid === this.#user?.uid;
+      if (isUsualOwner) await this.#removeInBatch(path);
+      // Another directory may have made the batch fail.
+      if (!removeEmpty(path)) await runRemoval([path], owner);
+    } catch (error) {
+      if (removeEmpty(path)) return;
+      this.#logger.log(
+        'warn',
+        `the scratch directory ${path} could not be removed: remove it by hand`,
+        { reason: (error as Error).message },
+      );
+    }
+  }
+
+  /** Never rejects. */
+  #removeInBatch(path: string): Promise<void> {
+    if (this.#batch === null) {
+      const paths: string[] = [];
+      const waitMs = Math.max(0, this.#nextStartAt - systemClock.nowMs());
+      const removed = pause(systemClock, waitMs, this.#closed.signal).then(() => {
+        this.#batch = null;
+        this.#nextStartAt = systemClock.nowMs() + REMOVAL_INTERVAL_MS;
+        return runRemoval(paths, this.#user).catch(() => {});
+      });
+      this.#batch = { paths, removed };
+    }
+
+    this.#batch.paths.push(path);
+    return this.#batch.removed;
+  }
+
+  /** From now on, no removal waits, because the process may be about to exit. */
+  close(): void {
+    this.#closed.abort();
+  }
+
+  async #removeOrphans(): Promise<void> {
+    for (const name of await readdir(this.#parent).catch(() => [])) {
+      if (!name.startsWith(this.#prefix)) continue;
+
+      // After the prefix come the key of the worker's process, and the random suffix of mkdtemp.
+      const processKey = /^(\d+\.\d+)-\w{6}$/.exec(name.slice(this.#prefix.length))?.[1];
+      if (processKey !== undefined && !isAlive(processKey))
+        await this.remove(join(this.#parent, name));
+    }
+  }
+}
+
+async function runRemoval(paths: readonly string[], owner: Owner): Promise<void> {
+      const shell = spawn('/bin/sh', ['-c', REMOVE_SCRATCH, ...paths], {
         uid: owner?.uid,
         gid: owner?.gid,
         cwd: '/',
@@ -106,26 +169,6 @@ export class ScratchDirectories {
       });
       const [exitCode] = await once(shell, 'close');
       if (exitCode !== 0) throw new Error(stderr || 'something is mounted in it');
-    } catch (error) {
-      if (removeEmpty(path)) return;
-      this.#logger.log(
-        'warn',
-        `the scratch directory ${path} could not be removed: remove it by hand`,
-        { reason: (error as Error).message },
-      );
-    }
-  }
-
-  async #removeOrphans(): Promise<void> {
-    for (const name of await readdir(this.#parent).catch(() => [])) {
-      if (!name.startsWith(this.#prefix)) continue;
-
-      // After the prefix come the key of the worker's process, and the random suffix of mkdtemp.
-      const processKey = /^(\d+\.\d+)-\w{6}$/.exec(name.slice(this.#prefix.length))?.[1];
-      if (processKey !== undefined && !isAlive(processKey))
-        await this.remove(join(this.#parent, name));
-    }
-  }
 }
 
 /** Returns whether the directory is gone. */

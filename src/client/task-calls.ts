@@ -11,7 +11,6 @@ import type {
   TaskRequest,
   TaskView,
 } from '../protocol/schemas/tasks.ts';
-import type { WorkflowView } from '../protocol/schemas/workflows.ts';
 import { Caller, type ClientOptions } from './caller.ts';
 import { checkOptions, describeType, requireFilter } from './check-options.ts';
 import { copyValue } from './copy-value.ts';
@@ -351,17 +350,6 @@ export class TaskCalls<Name extends string, Work extends AnyWork> {
    */
   explain(id: string): Promise<Explanation> {
     return this.caller.request('explainTask', { params: { id } });
-  }
-
-  /**
-   * Returns the workflows with the children for which a handler is waiting.
-   * @internal
-   */
-  async listOpenChildren(id: string): Promise<WorkflowView[]> {
-    const query = { limit: 1 };
-    const { open } = await this.caller.request('listCheckpoints', { params: { id }, query });
-    const ids = open.flatMap(({ workflowId }) => workflowId ?? []);
-    return Promise.all(ids.map((id) => this.caller.request('getWorkflow', { params: { id } })));
   }
 
   /**

@@ -115,7 +115,7 @@ export class JobFollower {
   ): Promise<number> {
     const isHandler = type === 'handler';
     // A bar would be mixed up with the task's own output.
-    this.#bar = this.#mode === 'normal' && !this.#printsLogs ? new TaskBar(client) : null;
+    this.#bar = this.#mode === 'normal' && !this.#printsLogs ? new TaskBar() : null;
     const task = await this.#waitForTask(client, isHandler, signal).finally(() =>
       this.#bar?.stop(),
     );

@@ -31,10 +31,10 @@ export async function printStates(
     await pause(systemClock, waitMs, done.signal);
     if (done.signal.aborted) return;
     const task = await client.getTask(taskId).catch(() => null);
-    if (task?.finishedAt === null) await bar?.update(task);
     if (done.signal.aborted) return;
 
     if (task === null || task.finishedAt !== null) continue;
+    bar?.update(task);
     const line = formatTaskState(task);
     if (line === last) continue;
     last = line;

@@ -155,20 +155,20 @@ export class ScratchDirectories {
 }
 
 async function runRemoval(paths: readonly string[], owner: Owner): Promise<void> {
-      const shell = spawn('/bin/sh', ['-c', REMOVE_SCRATCH, ...paths], {
-        uid: owner?.uid,
-        gid: owner?.gid,
-        cwd: '/',
-        env: { PATH: process.env['PATH'] },
-        stdio: maskDescriptors(['ignore', 'ignore', 'pipe']).stdio,
-      });
+  const shell = spawn('/bin/sh', ['-c', REMOVE_SCRATCH, ...paths], {
+    uid: owner?.uid,
+    gid: owner?.gid,
+    cwd: '/',
+    env: { PATH: process.env['PATH'] },
+    stdio: maskDescriptors(['ignore', 'ignore', 'pipe']).stdio,
+  });
 
-      let stderr = '';
-      shell.stderr?.on('data', (chunk) => {
-        stderr = (stderr + chunk).slice(0, 500);
-      });
-      const [exitCode] = await once(shell, 'close');
-      if (exitCode !== 0) throw new Error(stderr || 'something is mounted in it');
+  let stderr = '';
+  shell.stderr?.on('data', (chunk) => {
+    stderr = (stderr + chunk).slice(0, 500);
+  });
+  const [exitCode] = await once(shell, 'close');
+  if (exitCode !== 0) throw new Error(stderr || 'something is mounted in it');
 }
 
 /** Returns whether the directory is gone. */

@@ -6,11 +6,8 @@
 import { existsSync } from 'node:fs';
 import { lstat, readdir, realpath, stat } from 'node:fs/promises';
 import { basename, isAbsolute, join, posix, relative, resolve, sep } from 'node:path';
-import { MAX_ARCHIVE_ENTRIES } from '../../model/tasks/archive.ts';
+import { MAX_ARCHIVE_ENTRIES, OUTPUT_MARK } from '../../model/tasks/archive.ts';
 import { type IgnoreRules, loadIgnoreRules } from './ignored.ts';
-
-/** The file at the top of each folder that `--output-dir` has written. */
-const OUTPUT_MARK = '.quorate-output';
 
 export const isEnvFile = (path: string): boolean => /(^|\/)\.env\.[^/]*$|\.env$/.test(path);
 

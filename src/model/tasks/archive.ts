@@ -15,6 +15,8 @@ export const MAX_ARCHIVE_ENTRIES = 100_000;
 
 /** The file of an archive that becomes the program's stdin. */
 export const STDIN_ENTRY = '.quorate-stdin';
+/** The file at the top of each folder that `--output-dir` has written. Such a folder is not sent. */
+export const OUTPUT_MARK = '.quorate-output';
 
 /** The fields of a run that concern its archive. A handler has neither. */
 export interface ArchiveFields {

@@ -63,7 +63,7 @@ for (const [name, pack, options] of [
   ['Node.js', inNode, {}],
   ['Python', inPython, NEEDS_PYTHON],
 ] as const) {
-  t.test(`${name} leaves out the same with and without a repository`, options, async (t) => {
+  t.test(`${name} leaves out the same with and without a repository`, { ...options }, async (t) => {
     const empty = Object.fromEntries([...SENT, ...IGNORED, ...OTHERS].map((path) => [path, '']));
     const root = createFolder(t, { ...empty, '.gitignore': RULES, 'lib/.gitignore': 'own' });
 
@@ -81,14 +81,14 @@ for (const [name, pack, options] of [
     t.ok((await listFiles(await pack(root, '.'))).includes('a.log'), 'git tracks it');
   });
 
-  t.test(`${name} packs equal files into an equal archive`, options, async (t) => {
+  t.test(`${name} packs equal files into an equal archive`, { ...options }, async (t) => {
     const files = { a: 'a', 'b/c': randomBytes(100_000) };
     const [first, second] = [createFolder(t, files), createFolder(t, files)];
     utimesSync(join(second, 'a'), 5, 5);
     t.ok((await pack(first, '.')).archive === (await pack(first, second)).archive);
   });
 
-  t.test(`${name} refuses what cannot be sent`, options, async (t) => {
+  t.test(`${name} refuses what cannot be sent`, { ...options }, async (t) => {
     const other = createFolder(t, { a: '' });
     const root = createFolder(t, { a: '', 'only/.env': '' });
     symlinkSync(other, join(root, 'link'));

@@ -18,12 +18,12 @@ import { dirname, join } from 'node:path';
 import { renameOverSync } from '../../../../system/entries.ts';
 import { createRandomName, hasCode } from '../../../../system/platform.ts';
 import { writeAndSyncSync } from '../../../../system/sync.ts';
+import { OUTPUT_MARK } from '../../../model/tasks/archive.ts';
 import { shell } from '../../../model/text/shell.ts';
 import { sleep, systemClock } from '../../../shared/clock.ts';
 import { tryParseObject, tryReadFile } from '../../../shared/try-read.ts';
 import { UsageError } from '../../../terminal/exit.ts';
 
-export const OUTPUT_MARK = '.quorate-output';
 export const FAILED = '.failed';
 /** A folder can be shared by several machines, and a process id means something only on its own. */
 const PARTIAL = `.partial-${hash('sha256', hostname()).slice(0, 8)}-`;

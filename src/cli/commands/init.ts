@@ -32,7 +32,7 @@ export const command = (): Command =>
     .addOption(jsonOption())
     .addHelpText(
       'after',
-      '\nThen: quorate manager --data-dir DIRECTORY. docs/operations/tls.md shows three machines, step by step.',
+      '\nThen: quorate manager --data-dir DIRECTORY. docs/operations/setup.md shows three machines, step by step.',
     )
     .action(init);
 

@@ -1,9 +1,8 @@
-/** Three machines with the cluster of docs/operations/setup.md, and the shell of its operator. */
+/** Three machines with a cluster like that of docs/operations/setup.md, and the shell of its operator. */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { QuorateClient } from '../../../src/client/index.ts';
 import { Machines } from '../../e2e/deploy/machines.ts';
-import { commandsOfMachines, type Typed } from '../../e2e/deploy/page.ts';
 import { CGROUPS, INSTALLED, QUORATE } from '../../support/bookshop/install.ts';
 import { getSection, runScript } from '../../support/bookshop/readme.ts';
 import { TRAEFIK_WORKER_ARGS } from '../../support/e2e/https.ts';
@@ -17,6 +16,33 @@ export const PROXY_NODE = ADDRESSES[1];
 export const OUTSIDE = '10.0.0.100';
 /** The exit code of a process after SIGKILL. */
 const KILLED = 137;
+
+interface Typed {
+  /** The machine's address. */
+  readonly on: string;
+  readonly command: string;
+}
+
+const DATA_DIR = '--data-dir /var/lib/quorate/manager';
+const INITIAL_CLUSTER = ADDRESSES.map((address, at) => `m${at + 1}=${address}:7101`).join(',');
+
+const START_FIRST = [
+  `quorate init ${DATA_DIR} --out admin-token`,
+  `quorate manager --name m1 ${DATA_DIR} --listen 10.0.0.1:7101 &`,
+  'quorate login 10.0.0.1:7101 --token-file admin-token',
+  'quorate tokens create managers --role manager --out manager-token',
+  'quorate tokens create workers --role worker --out worker-token',
+  ...NODES.map((address) => `scp manager-token worker-token ${address}:`),
+].map((command): Typed => ({ on: ADDRESSES[0], command }));
+
+const START_OTHERS = NODES.flatMap((on, at): Typed[] => {
+  const others = ADDRESSES.filter((address) => address !== on);
+  const managers = others.map((address) => `https://${address}:7101`).join(',');
+  return [
+    `quorate manager --name m${at + 2} ${DATA_DIR} --initial-cluster ${INITIAL_CLUSTER} --token-file manager-token &`,
+    `quorate worker --node n${at + 2} --managers ${managers} --token-file worker-token --allow exec --listen-metrics ${on}:9464 &`,
+  ].map((command) => ({ on, command }));
+});
 
 /**
  * Docker's files and its second socket are in the machine's home, where this process can reach them.
@@ -36,16 +62,14 @@ const isServer = ({ command }: Typed): boolean => command.endsWith(' &');
  */
 function listCommands(): Typed[] {
   const flags = /`(--allow.*?)`/.exec(getSection('Start a cluster'))?.[1];
-  return commandsOfMachines()
-    .filter(({ command }) => !command.includes('prometheus'))
-    .map((typed) => {
-      if (!isServer(typed)) return typed;
-      const role = typed.command.split(' ')[1];
-      const more = [flags, ...(typed.on === PROXY_NODE ? TRAEFIK_WORKER_ARGS : [])].join(' ');
-      const server = typed.command.slice(0, -1) + (role === 'worker' ? more : '');
-      const loop = `while :; do setsid ${server}; echo "${role} $?" >> exits; sleep 2; done`;
-      return { on: typed.on, command: `${loop} >> ${role}.log 2>&1 &` };
-    });
+  return [...START_FIRST, ...START_OTHERS].map((typed) => {
+    if (!isServer(typed)) return typed;
+    const role = typed.command.split(' ')[1];
+    const more = [flags, ...(typed.on === PROXY_NODE ? TRAEFIK_WORKER_ARGS : [])].join(' ');
+    const server = typed.command.slice(0, -1) + (role === 'worker' ? more : '');
+    const loop = `while :; do setsid ${server}; echo "${role} $?" >> exits; sleep 2; done`;
+    return { on: typed.on, command: `${loop} >> ${role}.log 2>&1 &` };
+  });
 }
 
 export class Cluster {

@@ -4,12 +4,6 @@ import { packageRoot } from '../../support/package-root.ts';
 
 /** Extracts the commands from docs/operations/setup.md. */
 
-export interface Typed {
-  /** The machine's address. */
-  readonly on: string;
-  readonly command: string;
-}
-
 function section(heading: string): string {
   const page = readFileSync(join(packageRoot(), 'docs/operations/setup.md'), 'utf8');
   const found = page.split(/^## /m).find((each) => each.startsWith(heading));
@@ -25,8 +19,9 @@ export const commandsUnder = (heading: string): string[] =>
 export const scriptsUnder = (heading: string): string[] =>
   [...section(heading).matchAll(/\n```sh\n([\s\S]*?)\n```/g)].map(([, script = '']) => script);
 
-/** The commands for three machines, in their order. */
-export const commandsOfMachines = (): Typed[] =>
-  [
-    ...section('Three machines').matchAll(/\nOn ([\d.]+)(?: again)?:\n\n```sh\n([\s\S]*?)\n```/g),
-  ].flatMap(([, on = '', block = '']) => block.split('\n').map((command) => ({ on, command })));
+/** The scripts that set up three machines, in their order on the page. */
+export function readSystemdRecipe() {
+  const [install = '', startFirst = '', startSecond = '', startWorker = '', dropRoot = ''] =
+    scriptsUnder('Three machines with systemd');
+  return { install, startFirst, startSecond, startWorker, dropRoot };
+}

@@ -1,31 +1,58 @@
 import { spawnSync } from 'node:child_process';
 import { CANNOT_RUN } from '../../runner/checks/part.ts';
 import { Machines } from './machines.ts';
-import { commandsOfMachines } from './page.ts';
+import { readSystemdRecipe } from './page.ts';
 
 /**
- * A long test that runs the commands of docs/operations/setup.md verbatim on three machines, and checks
- * the result.
+ * A long test that follows the recipe of docs/operations/setup.md on three machines, and checks the
+ * result. These machines have no systemd, so systemd-cases.ts tests the units.
  */
 
 const PROMISED_MS = 5 * 60_000;
-const MAX_COMMANDS = 12;
+const ADDRESSES = ['10.0.0.1', '10.0.0.2', '10.0.0.3'] as const;
+/** Stands for /etc/quorate. The machines share /etc, but each has its own /var/lib. */
+const SETTINGS = '/var/lib/settings';
+
+/** Starts in the background what a unit would start. The script ends at its first error. */
+function withoutSystemd(script: string, workerFlags = ''): string {
+  const toServer = (_: string, role: string): string =>
+    `quorate ${role} --config /etc/quorate/${role}.yaml --data-dir /var/lib/quorate/${role} ${workerFlags} &`;
+  const commands = script
+    .replace(/^systemctl enable --now quorate-(\w+)$/m, toServer)
+    .replaceAll('/etc/quorate', SETTINGS)
+    .replace(' -o quorate', '');
+  return `(set -e; mkdir -p ${SETTINGS}\n${commands}\n)`;
+}
+
+function listCommands(): { on: string; command: string }[] {
+  const { startFirst, startSecond, startWorker } = readSystemdRecipe();
+  const [first, ...others] = ADDRESSES;
+
+  const ofOthers = others.flatMap((on, at) => {
+    const number = at + 2;
+    const workerFlags = `--node n${number} --listen-metrics ${on}:9464`;
+    return [
+      { on: first, command: `scp manager-token worker-token ${on}:` },
+      { on, command: withoutSystemd(startSecond.replace('name: m2', `name: m${number}`)) },
+      { on, command: withoutSystemd(startWorker, workerFlags) },
+    ];
+  });
+  return [
+    { on: first, command: withoutSystemd(startFirst) },
+    ...ofOthers,
+    { on: first, command: 'quorate prometheus monitoring' },
+    { on: first, command: 'prometheus --config.file=monitoring/prometheus.yml &' },
+  ];
+}
 
 async function main(): Promise<void> {
-  const commands = commandsOfMachines();
-  if (commands.length === 0 || commands.length > MAX_COMMANDS)
-    throw new Error(
-      `docs/operations/setup.md has ${commands.length} commands, not 1 to ${MAX_COMMANDS}`,
-    );
-
-  const addresses = [...new Set(commands.map(({ on }) => on))];
-  const [first] = addresses as [string];
-  const machines = new Machines(addresses);
+  const [first] = ADDRESSES;
+  const machines = new Machines(ADDRESSES);
   const startedMs = performance.now();
   const seconds = (): string => `${((performance.now() - startedMs) / 1000).toFixed(1)} s`;
 
   try {
-    for (const { on, command } of commands) {
+    for (const { on, command } of listCommands()) {
       process.stdout.write(`${seconds()}  ${on}$ ${command}\n`);
       const { code, said: output } = await machines.type(on, command);
       if (code !== 0) throw new Error(`${on}: ${command}\nended with ${code}: ${output}`);

@@ -7,7 +7,7 @@ import { QuorateClient } from '../../../src/client/index.ts';
 import type { TaskRequest } from '../../../src/protocol/schemas/tasks.ts';
 import t, { type Test } from '../../support/exact-tap.ts';
 import { eventually, GUEST_ADDRESS, Guest, STEP_TIMEOUT_MS } from './guest.ts';
-import { scriptsUnder } from './page.ts';
+import { readSystemdRecipe } from './page.ts';
 import { checkContainers } from './systemd-containers.ts';
 import { allocate, forkUntilRejected } from './workloads.ts';
 
@@ -15,12 +15,7 @@ const [, , directory] = process.argv;
 if (directory === undefined) throw new Error('run this with make check ONLY=systemd');
 const CGROUP = '/sys/fs/cgroup/system.slice/quorate-worker.service';
 const WARNING = /they can read its key/;
-const [install, startManager, startWorker, dropRoot] = scriptsUnder('systemd') as [
-  string,
-  string,
-  string,
-  string,
-];
+const { install, startFirst, startWorker, dropRoot } = readSystemdRecipe();
 const guest = new Guest(directory);
 let client: QuorateClient;
 let tasks = 0;
@@ -109,11 +104,13 @@ t.teardown(async () => {
 await t.test('the commands of docs/operations/setup.md start a manager and a worker', async (t) => {
   await guest.waitForBoot();
   // An emulated manager can take longer to start than a command waits by default.
-  const patiently = startManager.replaceAll(
+  const patiently = startFirst.replaceAll(
     /^quorate (login|tokens) .*/gm,
     '$& --request-timeout 5m',
   );
-  for (const script of [install, patiently, startWorker]) await guest.sh(script);
+  // The guest is the only machine.
+  const alone = startWorker.replace(/,https:.*/, '');
+  for (const script of [install, patiently, alone]) await guest.sh(script);
 
   const token = await guest.sh('cat admin-token');
   client = new QuorateClient({

@@ -23,7 +23,8 @@ t.setTimeout(600_000);
 
 /** Commands that this file does not run. A pattern is matched against `PAGE, HEADING: COMMAND`. */
 const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
-  'run by test/e2e/deploy/quick-start.ts': /^docs\/operations\/setup.md, Three machines/,
+  'run by test/e2e/deploy/quick-start.ts and systemd-cases.ts':
+    /^docs\/operations\/setup.md, Three machines with systemd:/,
   'run by test/e2e/installer/lifecycle.long.ts, upkeep.long.ts and install.long.ts':
     /^docs\/operations\/install.md,/,
   'run by test/e2e/installer/restore.long.ts':
@@ -55,7 +56,7 @@ const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
   'run by test/e2e/package/tutorial.long.ts': /^docs\/tutorial.md,/,
   'not run: a global install changes the machine': /^docs\/.*npm install --global/,
   'not run: they need a running systemd (test/unit/deploy/systemd.slow.test.ts checks the units)':
-    /^docs\/operations\/setup.md, systemd:|: (systemctl|timedatectl)\b/,
+    /: (systemctl|timedatectl)\b/,
 };
 
 /** Every line of every shell block. `command` is the line without its trailing comment. */
@@ -115,6 +116,27 @@ const getApi = ({ apiPort }: LocalManager): string => `127.0.0.1:${apiPort}`;
 const withPeerPort = ({ peerPort }: LocalManager): Replacements => ({
   'quorate manager ': `quorate manager --listen-peer 127.0.0.1:${peerPort} `,
 });
+
+/** Leaves behind what docs/operations/setup.md does: a login, three token files and a worker. */
+async function startCluster(terminal: Terminal, first: LocalManager, ...others: LocalManager[]) {
+  const startManager = (place: LocalManager): string =>
+    `quorate manager --data-dir ${place.directory} --name ${place.name} --listen ${getApi(place)} --listen-peer 127.0.0.1:${place.peerPort}`;
+  const managers = [first, ...others].map((place) => `https://${getApi(place)}`).join(',');
+
+  for (const command of [
+    `quorate init --data-dir ${first.directory} --out admin-token`,
+    startManager(first),
+    `quorate login ${getApi(first)} --token-file admin-token`,
+    'quorate tokens create managers --role manager --out manager-token',
+    'quorate tokens create workers --role worker --out worker-token',
+    ...others.flatMap((place) => [
+      `quorate join ${getApi(first)} --data-dir ${place.directory} --token-file manager-token`,
+      startManager(place),
+    ]),
+    `quorate worker --managers ${managers} --node build-1 --token-file worker-token --allow exec`,
+  ])
+    await terminal.run(command);
+}
 
 const missingTool = ['curl', 'jq'].find(
   (name) => spawnSync(name, ['--version']).error !== undefined,
@@ -203,7 +225,7 @@ t.test('the demo of README.md starts, with a dashboard and tasks', async (t) => 
 });
 
 t.test(
-  'a cluster with TLS is set up, monitored, backed up and restored as the pages say',
+  'a cluster with TLS is monitored, backed up and restored as the pages say',
   { skip },
   async (t) => {
     const [m1, m2, m3] = await threePlaces();
@@ -224,17 +246,7 @@ t.test(
         async () => (await terminal.run('quorate managers --json')).match(role)?.length === count,
       );
 
-    // Three managers and a worker are set up.
-    await follow(terminal, 'docs/operations/tls.md', {
-      only: /^quorate (init|login|tokens) |--name m1/,
-      replace: on(m1),
-    });
-    for (const place of [m2, m3])
-      await follow(terminal, 'docs/operations/tls.md', {
-        only: /^quorate join |--name m2/,
-        replace: on(place),
-      });
-    await follow(terminal, 'docs/operations/tls.md', { only: /^quorate worker /, replace: on(m2) });
+    await startCluster(terminal, m1, m2, m3);
     await untilManagers(3, /"role":"(leader|follower)"/g);
     t.equal(await terminal.run('quorate run --id kept -- echo hello'), 'hello\n');
 
@@ -295,14 +307,7 @@ t.test(
     const step = (heading: string, place = m1): Promise<string> =>
       follow(terminal, 'docs/operations/restore.md', { heading, replace: on(place) });
 
-    await follow(terminal, 'docs/operations/tls.md', {
-      only: /^quorate (init|login|tokens) |--name m1/,
-      replace: on(m1),
-    });
-    await follow(terminal, 'docs/operations/tls.md', {
-      only: /^quorate (join|worker) |--name m2/,
-      replace: on(m2),
-    });
+    await startCluster(terminal, m1, m2);
     await terminal.run('quorate pause');
     await terminal.run('quorate submit --id kept -- echo hello');
 

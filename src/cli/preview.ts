@@ -26,7 +26,9 @@ export function markPreview(command: Command, isPreview = false): Command {
 
   for (const option of command.options) {
     const names = [`${option.long}`, `${command.name()} ${option.long}`];
-    if (names.some((name) => PREVIEW_FLAGS.has(name)))
+    // A command shares its options with its subcommands `ls` and `show`.
+    const isMarked = option.description.startsWith(PREVIEW_MARK);
+    if (!isMarked && names.some((name) => PREVIEW_FLAGS.has(name)))
       option.description = `${PREVIEW_MARK} ${option.description}`;
   }
   for (const child of command.commands) markPreview(child);

@@ -50,6 +50,10 @@ t.test('the help marks every flag that only a container has', async (t) => {
     t.equal(isMarked(name), row.preview === true || !ofPrograms.includes(name), name);
 });
 
+t.test('a flag that subcommands share is marked once', async (t) => {
+  t.match(await getHelp('tasks ls'), /--undo <state> +\(preview\) only/);
+});
+
 t.test('the OpenAPI document marks the routes of the preview', async (t) => {
   const operations = Object.values(createOpenApi('').paths).flatMap((methods) =>
     Object.values(methods),

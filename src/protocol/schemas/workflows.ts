@@ -201,7 +201,7 @@ export const WorkflowTaskSchema = Type.Object({
   inputPreview: Type.Optional(
     Type.String({
       ...INTERNAL,
-      description: "The first 200 characters of the task's input. Only set if the task has failed",
+      description: "The first 200 characters of a handler's input. Only set if the task has failed",
     }),
   ),
   dependsOn: Type.Array(DependencyViewSchema),

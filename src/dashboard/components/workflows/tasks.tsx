@@ -130,7 +130,12 @@ function MemberList(props: ListProps) {
           period.
         </p>
       )}
-      <Table columns={listColumns(tasks, showsNodes)} rows={tasks} keyOf={({ id }) => id} />
+      <Table
+        class="stacked"
+        columns={listColumns(tasks, showsNodes)}
+        rows={tasks}
+        keyOf={({ id }) => id}
+      />
       <div class="flow-states">
         {(!isFirstPage || mayBeOutdated) && (
           <button type="button" onClick={() => goToPage(null)}>
@@ -149,7 +154,7 @@ function MemberList(props: ListProps) {
 
 const DETAILS: Column<WorkflowTask> = {
   title: 'Input and error',
-  cellClass: 'flow-details',
+  cellClass: 'flow-details full',
   cell: (task) => (
     <>
       <code>{formatMemberInput(task)}</code>

@@ -207,7 +207,7 @@ export function workflowHandlers(options: HandlersOptions) {
           if (!isInState(task, view)) return null;
 
           const pendingReason = getPendingReason(task);
-          const inputPreview = previewInput(replica, owner, index, task);
+          const inputPreview = previewInput(replica, task);
           return {
             ...view,
             ...(inputPreview !== null && { inputPreview }),

@@ -156,7 +156,10 @@ export class LogStore implements OutputStoreFactory {
     entry.finishedAt = null;
     entry.hasOwnRetention = logRetention > 0;
     // The container may have succeeded, and the earlier process was killed before its report.
-    if (entry.pool === this.#successes) this.#move(entry, this.#others);
+    if (entry.pool === this.#successes) {
+      this.#move(entry, this.#others);
+      this.#setSuccessMark(epoch, false);
+    }
     this.#running.add(entry);
     this.#unsuccessful.delete(epoch);
     return { store: entry.log, writtenAt };

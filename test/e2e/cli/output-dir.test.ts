@@ -72,7 +72,7 @@ t.test('a failure goes to .failed, until a retry has succeeded', async (t) => {
   writeFileSync(join(folder, 'fixed'), '');
   await client.retry('grid');
   t.match(await Promise.all([wait('grid'), wait('grid')]), [{ code: 0 }, { code: 0 }]);
-  t.same([list('grid'), list('grid/.failed')], [['.failed', '.quorate-output', '0', '1'], []]);
+  t.same(list('grid'), ['.quorate-output', '0', '1']);
   t.equal(read('grid/1/files/n.txt'), 'b\n');
 });
 
@@ -112,6 +112,29 @@ t.test('wait exits as the task does, and a missing file fails the task', async (
     code: 1,
     stderr: /no file that matches "x"/,
   });
+});
+
+t.test('the bar of a parent counts its children, and estimates the end', async (t) => {
+  const handlers = join(folder, 'handlers.mjs');
+  writeFileSync(
+    handlers,
+    `export default {
+      gated: (_, { waitForSignal }) => waitForSignal('go'),
+      parent: (_, { runChildren }) => runChildren('all', [1, 2, 3].map(() => ({ name: 'gated' }))),
+    };`,
+  );
+  const worker = local.startWorker('w2', ['--handlers', handlers]);
+  await client.submit({ id: 'parent', name: 'parent' });
+
+  const call = cluster.startCli('wait', 'parent');
+  await waitFor('the bar', () => call.stderr().includes('0/3'), call.stderr);
+  const [first, ...others] = await client.listTasks({ handler: 'gated' });
+  await client.signal(first?.id as string, 'go');
+  await waitFor('the estimate', () => /1\/3 33%.* left/.test(call.stderr()), call.stderr);
+
+  for (const { id } of others) await client.signal(id, 'go');
+  t.match(await call.done, { code: 0 });
+  await local.stopOne(worker);
 });
 
 t.test('members have their names, and an allowed failure is no success', async (t) => {

@@ -12,7 +12,7 @@
  * PERF: the calls are synchronous, because an element needs a dozen tiny ones.
  */
 import { hash } from 'node:crypto';
-import { mkdirSync, readdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { hostname } from 'node:os';
 import { dirname, join } from 'node:path';
 import { renameOverSync } from '../../../../system/entries.ts';
@@ -157,6 +157,15 @@ export class OutputFolder {
     } finally {
       removeFolder(partial);
     }
+  }
+
+  /** A script may take the mere presence of that folder for a failure. */
+  removeFailedIfEmpty(): void {
+    const path = join(this.path, FAILED);
+    const entries = existsSync(path)
+      ? readdirSync(path, { recursive: true, withFileTypes: true })
+      : [];
+    if (entries.every((entry) => entry.isDirectory())) removeFolder(path);
   }
 }
 

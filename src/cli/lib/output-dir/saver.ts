@@ -250,6 +250,7 @@ export class OutputSaver {
 
     // A workflow can succeed although a member with `allowFailure` has failed.
     if (failures.length > 0) return EXIT.failed;
+    this.#folder.removeFailedIfEmpty();
     return isIncomplete ? EXIT.outputFailed : EXIT.ok;
   }
 }

@@ -242,6 +242,7 @@ export async function playStory(
     output: 'line\n',
     stdoutMasked: true,
     outputHasGap: true,
+    files: { count: 1, bytes: 2048, sha256: '0'.repeat(64) },
     outputTimes: [0, FAR_FUTURE],
     exitCode: 0,
   });

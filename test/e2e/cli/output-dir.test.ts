@@ -237,6 +237,7 @@ t.test('what a node has is missing while it is down, and for good once it is los
     stderr: /quorate rerun sweep:2.*sweep:2, sweep:3, sweep:4/,
   });
   t.same(list('sweep'), ['.quorate-output', '1']);
+  t.match(await cluster.cli('rerun', 'sweep:2'), { stderr: /--array 2-2 --collect zeros -- sh/ });
   t.match(await wait('long'), { code: 0 });
   t.ok(existsSync(join(folder, 'long/0/stdout')));
 });

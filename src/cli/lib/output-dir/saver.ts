@@ -67,6 +67,8 @@ export class OutputSaver {
   readonly #downUntil = new Map<string | null, number>();
   /** The progress of the array at the latest round. */
   #lastProgress = '';
+  #round = Promise.resolve();
+  /** Infinite while `#round` is under way. */
   #nextRoundAt = 0;
 
   constructor(client: Client, folder: OutputFolder, signal: AbortSignal) {
@@ -81,21 +83,37 @@ export class OutputSaver {
     await this.#runRound([{ name: '0', id, state, finishedAt, nodeId, startedAt }]);
   }
 
-  /** Runs a round for a workflow or array if one is due. */
+  /**
+   * Runs the last round if the workflow or array has ended. Until then, this starts a round when one
+   * is due, and does not wait for it, so that the caller's bar keeps moving. A later call throws the
+   * error of that round.
+   */
   async saveWorkflow(view: WorkflowView): Promise<void> {
     const isLast = view.finishedAt !== null;
+    if (!isLast && systemClock.nowMs() < this.#nextRoundAt) return;
+    await this.#round;
+
+    if (isLast) {
+      this.#downUntil.clear();
+      return this.#runRound(this.#list(view.id, ''));
+    }
+
     const progress = `${countEnded(view)} ${view.retriedAt}`;
     // The counts of a workflow say nothing about the elements of the arrays in it.
     const isUnchanged = view.array !== null && progress === this.#lastProgress;
-    const hasWork = !isUnchanged || this.#downUntil.size > 0;
-    if (!isLast && (!hasWork || systemClock.nowMs() < this.#nextRoundAt)) return;
+    if (isUnchanged && this.#downUntil.size === 0) return;
     this.#lastProgress = progress;
 
-    if (isLast) this.#downUntil.clear();
-    await this.#runRound(this.#list(view.id, ''));
-
     const { perElement, max } = ROUND_PAUSE_MS;
-    this.#nextRoundAt = systemClock.nowMs() + Math.min(this.#entries.size * perElement, max);
+    const scheduleNext = (pauseMs: number): void => {
+      this.#nextRoundAt = systemClock.nowMs() + pauseMs;
+    };
+    scheduleNext(Number.POSITIVE_INFINITY);
+    this.#round = this.#runRound(this.#list(view.id, ''));
+    this.#round.then(
+      () => scheduleNext(Math.min(this.#entries.size * perElement, max)),
+      () => scheduleNext(0),
+    );
   }
 
   async *#list(id: string, folder: string): AsyncGenerator<Element> {

@@ -13,7 +13,7 @@ import { fillRun, getCombination } from '../../../../model/workflow-parameters.t
 
 /** The options that the command has as flags, or that a copy never gets. */
 const COVERED_OPTIONS = new Set([
-  ...['queue', 'env', 'cwd', 'command', 'archiveSha256', 'stdin'],
+  ...['queue', 'env', 'cwd', 'command', 'archiveSha256', 'stdin', 'collect'],
   ...['runAt', 'delay', 'startDeadline', 'deadline'],
 ]);
 /** A longer command would bury the message around it. */
@@ -78,6 +78,7 @@ function listWords(
     ...Object.entries(env).flatMap(([name, value]) => ['--env', `${name}=${value}`]),
     ...(hasSentFolder(run) ? ['--send', '.'] : []),
     ...(hasSentStdin(run) ? ['--stdin'] : []),
+    ...(run.collect ?? []).flatMap((pattern) => ['--collect', pattern]),
     ...(run.cwd ? ['--cwd', run.cwd] : []),
     ...(run.type === 'exec'
       ? ['--', ...run.argv]

@@ -1,6 +1,7 @@
 /** How managers serve the files that a task has collected. The test plays the worker. */
 import { hash } from 'node:crypto';
 import { readArchive } from '../../../../../../src/client/tasks/files.ts';
+import { OLDEST_PEER_VERSION } from '../../../../../../src/model/versions.ts';
 import { RELEASE_MARK } from '../../../../../../src/model/worker-features.ts';
 import type { LogRequest } from '../../../../../../src/protocol/schemas/logs.ts';
 import type { Socket } from '../../../../../../src/protocol/worker-messages.ts';
@@ -96,6 +97,21 @@ t.test("a worker of 0.14.0 or a third party's never gets a task that collects", 
   await register(sim, 'new', [RELEASE_MARK]);
   await sim.elapse(1000);
   t.match(await listNodes(), ['new', 'new', /old|other/]);
+});
+
+t.test('until the upgrade is finished, no task collects, and no result has files', async (t) => {
+  const sim = await VirtualCluster.open({ version: OLDEST_PEER_VERSION });
+  t.equal(await sim.codeOf(sim.submit(sim.leader, { id: 'a', run })), 'upgradeUnfinished');
+
+  const { session } = await register(sim, 'n1', [RELEASE_MARK]);
+  await sim.wait(sim.submit(sim.leader, { id: 'b', run: { type: 'exec', argv: ['make'] } }));
+  await sim.elapse(100);
+  const { epoch } = await getTask(sim, 'b');
+  const end = { taskId: 'b', epoch, state: 'succeeded', result: { exitCode: 0, files: FILES } };
+  await sim.wait(sim.report(sim.leader, 'n1', session, [end]));
+
+  const { state, result } = await getTask(sim, 'b');
+  t.same([state, result?.files], ['succeeded', undefined]);
 });
 
 t.test('a program cannot collect from a directory that other attempts share', async (t) => {

@@ -1,12 +1,12 @@
 import { useEffect, useState } from 'preact/hooks';
-import type { EventView } from '../protocol/events.ts';
 import { type ApiError, callApi, getLoginHeaders } from './api.ts';
 import { KnownNodes } from './components/task-state.tsx';
 import { ConnectionBanner, useConnection } from './connection.tsx';
-import { follow } from './follow.ts';
 import { Frame } from './frame.tsx';
 import { useLoader, useQuery } from './hooks.ts';
 import { Page } from './page.tsx';
+import { useRecentEvents } from './recent-events.ts';
+import { CurrentCaller } from './rights.ts';
 import { useLocation } from './router.ts';
 import { syncClock } from './text.ts';
 import type { ViewProps } from './view-props.ts';
@@ -15,10 +15,6 @@ import { Login } from './views/login.tsx';
 const POLL_MS = 2000;
 /** The caller's identity is polled, because the first request may fail. */
 const CALLER_POLL_MS = 10_000;
-const MAX_EVENTS = 30;
-/** The event types that are listed. Ordinary task events can come by the thousand per second. */
-const EVENT_TYPES =
-  'task.failed,node.ready,node.draining,node.lost,node.removed,queue,cluster.paused,cluster.active,schedule.active,schedule.paused,schedule.removed,manager,timeline';
 /** Errors that another token can fix. */
 const AUTH_ERRORS: ReadonlySet<string> = new Set([
   'tokenMissing',
@@ -98,7 +94,9 @@ function Session({ onLogin }: { readonly onLogin: () => void }) {
       connection={connection}
     >
       <KnownNodes.Provider value={overview.nodes}>
-        <Page {...props} path={route.path} />
+        <CurrentCaller.Provider value={props}>
+          <Page {...props} path={route.path} />
+        </CurrentCaller.Provider>
       </KnownNodes.Provider>
     </Frame>
   );
@@ -125,45 +123,4 @@ async function readOverview() {
       leaderError,
     };
   }
-}
-
-/** Returns recent events, newest first. A hidden page disconnects, and catches up when visible. */
-function useRecentEvents(loggedIn: boolean) {
-  const [events, setEvents] = useState<readonly EventView[]>([]);
-  const [live, setLive] = useState(false);
-  useEffect(() => {
-    if (!loggedIn) return;
-
-    const controller = new AbortController();
-    const add = (more: readonly EventView[]): void => setEvents((before) => merge(before, more));
-
-    // Past events come from the audit log, without cursors. They are optional.
-    const addPastEvents = (): void =>
-      void callApi('listAuditEvents', { query: { type: EVENT_TYPES, limit: MAX_EVENTS } })
-        .then((past) => add(past.events.map((event) => ({ ...event, cursor: '' }))))
-        .catch(() => {});
-
-    // The past is read once the following has begun, so that no event falls between the two.
-    let isFollowing = false;
-    const onResponse = (isLive: boolean): void => {
-      setLive(isLive);
-      if (isLive && !isFollowing) addPastEvents();
-      isFollowing ||= isLive;
-    };
-
-    void follow({ type: EVENT_TYPES }, { onEvents: add, live: onResponse }, controller.signal);
-    return () => controller.abort();
-  }, [loggedIn]);
-
-  return { events, live };
-}
-
-/** The newest events of both lists, each once, newest first. */
-function merge(known: readonly EventView[], more: readonly EventView[]): EventView[] {
-  const byPosition = new Map(
-    [...more, ...known].map((one) => [`${one.revision} ${one.index}`, one]),
-  );
-  return [...byPosition.values()]
-    .sort((a, b) => b.revision - a.revision || b.index - a.index)
-    .slice(0, MAX_EVENTS);
 }

@@ -102,7 +102,10 @@ function describeTrouble({ connection, cluster }: Props): ComponentChildren {
 }
 
 function OtherManagers({ cluster }: Pick<Props, 'cluster'>) {
-  const others = cluster?.managers.filter(({ address }) => new URL(address).host !== location.host);
+  const others = cluster?.managers.filter(
+    ({ name, address }) =>
+      new URL(address).host !== location.host && !cluster.silentManagers?.includes(name),
+  );
   if (others === undefined || others.length === 0) return null;
 
   return (

@@ -3,6 +3,7 @@ import { inScope, toScope } from '../model/access/scope.ts';
 import { PAGES, type PagePath } from '../protocol/dashboard-pages.ts';
 import { linkTo } from './router.ts';
 import type { DetailProps, ViewProps } from './view-props.ts';
+import { Events } from './views/events.tsx';
 import { Failures } from './views/failures.tsx';
 import { Node } from './views/node.tsx';
 import { Nodes } from './views/nodes.tsx';
@@ -32,6 +33,7 @@ const VIEWS: { readonly [Path in PagePath]: Views } = {
   services: { List: Services, Detail: Service },
   schedules: { List: Schedules, Detail: Schedule },
   nodes: { List: Nodes, Detail: Node },
+  events: { List: Events },
 };
 
 /** The view for an address. */

@@ -1,3 +1,4 @@
+import { createContext } from 'preact';
 import { allows, type Rights } from '../model/access/permissions.ts';
 import { mayCall, type RouteName } from '../protocol/routes.ts';
 import type { ViewProps } from './view-props.ts';
@@ -7,6 +8,9 @@ import type { ViewProps } from './view-props.ts';
  * queues to which the token is limited, if any.
  */
 export type Caller = Pick<ViewProps, 'role' | 'scope'> & Pick<Rights, 'controlsQueues'>;
+
+/** Who uses the page, for components far below the view. */
+export const CurrentCaller = createContext<Caller>({ role: 'read', scope: undefined });
 
 export const toRights = ({ role, scope, controlsQueues }: Caller): Rights | null =>
   role === null ? null : { role, queues: scope, controlsQueues };

@@ -3,7 +3,8 @@
 import { formatWorkerActor } from '../model/event.ts';
 import type { ManagerAction } from '../model/event-types.ts';
 import { formatDuration } from '../model/text/durations.ts';
-import type { EventView } from '../protocol/events.ts';
+import { OVERRIDE_ADVICE } from '../model/workflow.ts';
+import type { AuditEvent } from '../protocol/schemas/events.ts';
 
 const NUMBER = new Intl.NumberFormat('en');
 export const count = (value: number): string => NUMBER.format(value);
@@ -77,6 +78,10 @@ export const formatDayTime = (at: number, timeZone?: string | null): string =>
     timeZone,
   );
 
+/** For example `24 Dec, 18:00`. */
+export const formatShortDateTime = (at: number): string =>
+  formatIn(at, { day: 'numeric', month: 'short', hour: '2-digit', minute: '2-digit' });
+
 /** For example `24 Dec 2026, 18:00:00 CET`. */
 export const formatDateTime = (at: number, timeZone?: string | null): string =>
   formatIn(at, { dateStyle: 'medium', timeStyle: 'long' }, timeZone);
@@ -132,10 +137,20 @@ const MANAGER_TEXT: { readonly [action: string]: string } = {
   transferLeadership: 'was asked to become the leader',
 } satisfies Record<ManagerAction, string>;
 
-export function describeEvent({ type, action, actor, id }: EventView): string {
+export function describeEvent({ type, action, actor, id }: AuditEvent): string {
   // A worker that is stopped in good order gives up its node itself.
   if (type === 'node.lost' && actor === formatWorkerActor(id)) return 'was stopped';
   return MANAGER_TEXT[action] ?? EVENT_TEXT[type] ?? type;
 }
 
 export const capitalize = (text: string): string => text.charAt(0).toUpperCase() + text.slice(1);
+
+/** Matches a sentence that tells how to insist on a retry, with a command or an option of the SDK. */
+const RETRY_ADVICE = new RegExp(`^${OVERRIDE_ADVICE}|quorate retry --[a-z]|^In the SDK, `);
+
+/** A manager's refusal without such advice. `RetryChoices` offers buttons in its place. */
+export const withoutRetryAdvice = (message: string): string =>
+  message
+    .split(/(?<=\.) (?=[A-Z])/)
+    .filter((sentence, index) => index === 0 || !RETRY_ADVICE.test(sentence))
+    .join(' ');

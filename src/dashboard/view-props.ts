@@ -1,5 +1,5 @@
 import type { Role } from '../model/access/credentials.ts';
-import type { EventView } from '../protocol/events.ts';
+import type { AuditEvent } from '../protocol/schemas/events.ts';
 import type { Overview } from '../protocol/schemas/overview.ts';
 import type { Query } from './router.ts';
 
@@ -8,7 +8,7 @@ export interface ViewProps {
   /** Reads the overview again at once, after a change. */
   readonly refreshOverview: () => void;
   /** Recent events, newest first. */
-  readonly events: readonly EventView[];
+  readonly events: readonly AuditEvent[];
   /** The filters in the address. */
   readonly query: Query;
   /** Null if the managers require no tokens. */

@@ -179,3 +179,10 @@ export const toTriggerTime = (
   segments: readonly ClockSegment[],
   timeMs: ClusterTime,
 ): number => (type === 'every' ? (timeMs as number) : toWallTime(segments, timeMs));
+
+/** The unique key that keeps the runs of a schedule from overlapping. */
+export const toScheduleKey = (id: string): string => `schedule:${id}`;
+
+/** Whether a run has this key from its schedule. No user has set it, so messages must not name it. */
+export const isScheduleKey = (key: string | undefined, scheduleId: string | undefined): boolean =>
+  Boolean(scheduleId) && key === toScheduleKey(scheduleId as string);

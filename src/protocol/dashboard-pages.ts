@@ -11,6 +11,7 @@ export const PAGES = [
   { path: 'services', title: 'Services', detail: true },
   { path: 'schedules', title: 'Schedules', detail: true },
   { path: 'nodes', title: 'Nodes', detail: true },
+  { path: 'events', title: 'Events', detail: false },
 ] as const;
 export type PagePath = (typeof PAGES)[number]['path'];
 

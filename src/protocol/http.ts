@@ -529,6 +529,10 @@ const ROWS = {
         'deadline',
         "How long the node's tasks may keep running. Tasks that remain after this time are stopped, and will run elsewhere. If the node is already draining, the earlier of the two deadlines holds",
       ),
+      postpone: Type.Boolean({
+        ...INTERNAL,
+        description: 'Drops the deadline of an earlier drain, so that only `deadline` counts',
+      }),
     }),
     response: nodes.NodeViewSchema,
   },

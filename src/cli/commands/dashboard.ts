@@ -30,9 +30,9 @@ export const command = (): Command =>
       const port = parseInteger(flags.port, '--port', 0, 65_535);
 
       // These calls come first, so that a rejected token is reported in the terminal instead of in
-      // the browser.
+      // the browser. They must work without a leader, because the page says what to do then.
       const proxy = await withClient(flags, async (client) => {
-        const listed = (await client.managers.list()).map(({ api }) => api);
+        const listed = (await client.cluster.get()).managers.map(({ address }) => address);
         const { managers, credentials } = resolveTarget(flags);
         const others = await findOtherManagers(client, managers, credentials.token, listed);
         return new DashboardProxy([...managers, ...others], credentials);

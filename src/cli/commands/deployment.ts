@@ -10,6 +10,8 @@ import { formatRelease } from '../../model/text/differences.ts';
 import { shell } from '../../model/text/shell.ts';
 import type { DeploymentView } from '../../protocol/schemas/deployments.ts';
 import type { ServiceView } from '../../protocol/schemas/services.ts';
+import { findIntervention } from '../../protocol/text/deployments.ts';
+import { describeProblem } from '../../protocol/text/instances.ts';
 import { systemClock } from '../../shared/clock.ts';
 import { printStderr } from '../../terminal/output.ts';
 import { sanitize } from '../../terminal/text.ts';
@@ -104,10 +106,13 @@ const DONE = { create: 'added', update: 'updated', remove: 'removed' } as const;
 
 /** What the deployment has done to a part in the end. */
 function describeOutcome(
-  { state, rollbackTo }: DeploymentView,
+  { state, rollbackTo, failure }: DeploymentView,
   change: Change | undefined,
 ): string {
   if (change === undefined) return 'unchanged';
+  const intervention = findIntervention(failure, change);
+  if (intervention !== null) return intervention;
+
   const { kind, action, kept } = change;
   const isGoingBack = rollbackTo !== null || state === 'rollingBack' || state === 'failed';
   if (kept !== null) return isGoingBack ? 'NOT taken back' : 'left alone';
@@ -147,5 +152,5 @@ function listProblems(service: ServiceView): string[] {
   if (state === 'degraded')
     problems.push(shell`warning: this service is not healthy, and quorate services ${id} says why`);
   if (blocked !== null) problems.push(blocked);
-  return problems;
+  return [...problems, ...(service.problems ?? []).map(describeProblem)];
 }

@@ -3,18 +3,11 @@ import type { Client } from '../../client/client.ts';
 import { shell } from '../../model/text/shell.ts';
 import { type ErrorCode, QuorateError } from '../../protocol/errors.ts';
 import type { ManagersResponse, ManagerView } from '../../protocol/schemas/managers.ts';
-import { formatManagerRole } from '../../protocol/text/managers.ts';
+import { formatManagerLog, formatManagerRole } from '../../protocol/text/managers.ts';
 import { sleep, systemClock } from '../../shared/clock.ts';
 import { updateContextManagers } from '../../terminal/contexts.ts';
 import { EXIT, ExitError, formatErrorMessage } from '../../terminal/exit.ts';
-import {
-  failWith,
-  formatDuration,
-  printJson,
-  printList,
-  printResult,
-  printStderr,
-} from '../../terminal/output.ts';
+import { failWith, printJson, printList, printResult, printStderr } from '../../terminal/output.ts';
 import { baseUrlFor } from '../../terminal/token-file.ts';
 import {
   type ClusterFlags,
@@ -234,18 +227,12 @@ const okToStop = (): Command =>
       });
     });
 
-function formatLog({ lag, silentMs }: ManagerView): string {
-  if (silentMs > 0) return `no contact for ${formatDuration(silentMs)}`;
-  if (lag === null) return '';
-  return lag === 0 ? 'up to date' : `${lag} behind`;
-}
-
 function formatManagers({ managers, open: acceptsWork }: ManagersResponse): string {
   const text = formatItems(managers, [
     column('NAME', ({ name }) => name),
     column('ROLE', formatManagerRole),
     column('ADDRESS', ({ api }) => api),
-    column('LOG', formatLog),
+    column('LOG', formatManagerLog),
     numberColumn('SERVER', ({ serverId }) => String(serverId)),
     column('LABELS', ({ labels }) =>
       Object.entries(labels)

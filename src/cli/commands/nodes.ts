@@ -3,7 +3,13 @@ import type { Client } from '../../client/client.ts';
 import { describeImmovableInstance, waitUntilDrained } from '../../client/drain-node.ts';
 import { NODE_ORDERS, type NodeOrder } from '../../model/nodes/sort-order.ts';
 import { pluralize } from '../../model/text/counts.ts';
+import { shell } from '../../model/text/shell.ts';
 import type { NodeView } from '../../protocol/schemas/nodes.ts';
+import {
+  describeBoundService,
+  describeOnlyCopies,
+  hasKeptDeadline,
+} from '../../protocol/text/nodes.ts';
 import { systemClock } from '../../shared/clock.ts';
 import {
   continueOnOutputError,
@@ -15,6 +21,7 @@ import {
   printResult,
   printStderr,
 } from '../../terminal/output.ts';
+import { sanitize } from '../../terminal/text.ts';
 import { clusterNowMs } from '../lib/cluster-clock.ts';
 import {
   CHANGES_STAY,
@@ -23,6 +30,7 @@ import {
   createClusterCommand,
   createListCommand,
   forEachId,
+  tryRead,
   withClient,
 } from '../lib/command.ts';
 import { parseDurationFlag, parseId, parseOptional } from '../lib/flags/parse.ts';
@@ -79,11 +87,24 @@ export function command(): Command {
       'node',
       'delete',
       'Delete a node, revoke its certificate and free its name. The attempts on the node are lost at once, and their tasks will run on other nodes.',
-      (client, nodeId) => client.nodes.delete(nodeId),
+      deleteNode,
       'is deleted',
     ),
   );
   return nodes;
+}
+
+async function deleteNode(client: Client, nodeId: string): Promise<void> {
+  await client.nodes.delete(nodeId);
+
+  const volumes = await listVolumeNames(client, nodeId);
+  if (volumes.length > 0) printStderr(describeOnlyCopies(nodeId, volumes));
+}
+
+/** The names only add to a change that is already made, so a failure to read them is ignored. */
+async function listVolumeNames(client: Client, nodeId: string): Promise<string[]> {
+  const volumes = (await tryRead(client.volumes.list())) ?? [];
+  return volumes.filter((volume) => volume.nodeId === nodeId).map(({ name }) => name);
 }
 
 function drain(): Command {
@@ -117,12 +138,17 @@ async function beginDrain(
   deadline: number | undefined,
   flags: DrainFlags,
 ): Promise<void> {
+  const before = deadline === undefined ? null : await client.nodes.get(nodeId);
   const node = await client.nodes.drain(nodeId, { deadline });
   if (flags.json !== true) print(`${nodeId} gets no new tasks${describeDeadline(node)}`);
   else if (flags.wait !== true) printJson(node);
 
-  const volumes = await client.volumes.list();
-  for (const { name } of volumes.filter((volume) => volume.nodeId === nodeId))
+  if (before !== null && hasKeptDeadline(before, node))
+    printStderr(
+      `warning: --deadline has no effect, because an earlier deadline of ${nodeId} holds: ${formatTime(node.drainDeadline)}. To postpone it, run ${shell`quorate nodes undrain ${nodeId}`}, and drain the node again`,
+    );
+
+  for (const name of await listVolumeNames(client, nodeId))
     printStderr(`volume ${name} stays on ${nodeId}: what needs it waits for the node`);
 
   // With --wait, `awaitDrain` reports a task that would stay on the node forever.
@@ -153,6 +179,10 @@ const formatDetails = (nodes: readonly NodeView[]): string =>
 function listDetails(node: NodeView): string[] {
   const { quarantine, crashes, usage, runTimes = [], lastFailures = [] } = node;
   const parts: string[] = [];
+  if (node.drainDeadline > 0)
+    parts.push(`The drain will stop the remaining tasks at ${formatTime(node.drainDeadline)}.`);
+  for (const service of node.boundServices ?? [])
+    parts.push(sanitize(`Service ${service.id} ${describeBoundService(node, service)}`));
   if (quarantine !== undefined)
     parts.push(
       `A quarantine keeps ${pluralize(quarantine.idleSlots, 'slot')} idle: task ${quarantine.taskId} may have crashed its worker, and must run alone until ${formatTime(quarantine.until)} at the latest.`,

@@ -1,8 +1,10 @@
 /** Lets a command wait for a rollout, which replaces the instances of a service by new ones. */
+
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.ts';
 import { RolloutError } from '../../client/services/rollout.ts';
 import type { ServiceSummary, ServiceView } from '../../protocol/schemas/services.ts';
+import { describeProblem } from '../../protocol/text/instances.ts';
 import { describeProbationWait, formatProbation } from '../../protocol/text/probation.ts';
 import { printStderr } from '../../terminal/output.ts';
 import { sanitize } from '../../terminal/text.ts';
@@ -40,7 +42,7 @@ export function createProgressPrinter(): (service: ServiceSummary) => void {
 }
 
 function describeProgress(service: ServiceSummary): string {
-  const { state, counts, rollout, blocked, version, probation } = service;
+  const { state, counts, rollout, blocked, version, probation, problems = [] } = service;
   if (state === 'removing') return 'it is being removed';
 
   const mayHaveOld = version > 1 || counts.healthy > counts.updated;
@@ -52,6 +54,7 @@ function describeProgress(service: ServiceSummary): string {
     describeProbationWait(probation),
     rollout.state === 'rollingBack' && 'rolling back',
     blocked,
+    ...problems.map(describeProblem),
   ];
   return parts.filter(Boolean).join('; ');
 }

@@ -10,7 +10,11 @@ import { formatDifference, formatRelease } from '../../model/text/differences.ts
 import { shell } from '../../model/text/shell.ts';
 import type { InstanceView, ServiceSummary, ServiceView } from '../../protocol/schemas/services.ts';
 import type { Usage } from '../../protocol/schemas/usage.ts';
-import { listAddresses } from '../../protocol/text/instances.ts';
+import {
+  describeProblem,
+  isDegradedAfterRollback,
+  listAddresses,
+} from '../../protocol/text/instances.ts';
 import {
   formatDuration,
   formatTime,
@@ -165,11 +169,14 @@ const remove = (ids: readonly string[], flags: ClusterFlags): Promise<void> =>
   );
 
 /** The most important problem of a service, for its row in the list. */
-function formatProblem({ blocked, warnings, rollout: { failure } }: ServiceSummary): string {
+function formatProblem(service: ServiceSummary): string {
+  const { blocked, problems, warnings } = service;
+  const failure = isDegradedAfterRollback(service) ? null : service.rollout.failure;
+  const problem = problems?.[0] && describeProblem(problems[0]);
   const failed = failure && `version ${failure.version} failed: ${failure.reason}`;
   const urgent = ['routeConflict', 'routeInvalid', 'secretOutdated'];
   const warning = warnings?.find(({ code }) => urgent.includes(code))?.text;
-  return sanitize(blocked ?? failed ?? warning ?? '-');
+  return sanitize(blocked ?? problem ?? failed ?? warning ?? '-');
 }
 
 const formatServices = (services: readonly ServiceSummary[], usage: Usage | null): string =>
@@ -206,6 +213,7 @@ function formatService(service: ServiceView, usage: Usage | null): string {
     ['rollout', `${rollout.state}, begun ${formatTime(rollout.startedAt)}`],
   ];
   if (blocked !== null) rows.push(['blocked', blocked]);
+  for (const problem of service.problems ?? []) rows.push(['problem', describeProblem(problem)]);
   // The failures of instances are listed below.
   if (rollout.failure?.instanceId === null) rows.push(['cause', rollout.failure.reason]);
   for (const text of listProbationRemarks(service)) rows.push(['probation', text]);

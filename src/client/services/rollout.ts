@@ -11,6 +11,7 @@ import { shell } from '../../model/text/shell.ts';
 import { shareAcrossCopies } from '../../model/util/instanceof.ts';
 import { QuorateError } from '../../protocol/errors.ts';
 import type { ServiceView } from '../../protocol/schemas/services.ts';
+import { describeProblem } from '../../protocol/text/instances.ts';
 import { type Clock, sleep } from '../../shared/clock.ts';
 import { parseDurationOption } from '../duration.ts';
 
@@ -163,9 +164,10 @@ function describeCause(
 }
 
 function toTimeoutError(service: ServiceView): RolloutError {
-  const { counts, blocked } = service;
+  const { counts, blocked, problems = [] } = service;
   const text = `${counts.updated} of ${counts.desired} instances of version ${service.version} are healthy after the timeout, and the cluster keeps trying`;
-  return new RolloutError('rolloutIncomplete', service, blocked ? `${text}; ${blocked}` : text);
+  const parts = [text, blocked ?? [], problems.map(describeProblem)].flat();
+  return new RolloutError('rolloutIncomplete', service, parts.join('; '));
 }
 
 /**

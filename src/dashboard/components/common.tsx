@@ -1,6 +1,6 @@
 import type { ComponentChildren, ComponentProps } from 'preact';
 import { linkTo } from '../router.ts';
-import { clusterNow, duration, formatDateTime } from '../text.ts';
+import { clusterNow, duration, formatDateTime, withoutRetryAdvice } from '../text.ts';
 
 /** A state as a word with its colour (styles/states.css). `children` replace the word. */
 export const State = ({
@@ -66,7 +66,7 @@ export const ErrorMessage = ({
 }) =>
   error === null ? null : (
     <p role="alert" class="error">
-      {typeof error === 'string' ? error : error.message}
+      {withoutRetryAdvice(typeof error === 'string' ? error : error.message)}
     </p>
   );
 

@@ -1,9 +1,18 @@
-import type { ComponentChildren, ComponentProps, RefObject } from 'preact';
-import { useId, useLayoutEffect, useRef } from 'preact/hooks';
+import { type ComponentChildren, type ComponentProps, createContext, type RefObject } from 'preact';
+import { useContext, useEffect, useId, useLayoutEffect, useRef } from 'preact/hooks';
 import { parseDurationMs } from '../../model/text/durations.ts';
 import { invalid } from '../api.ts';
 
-/** A modal dialog, which is open from its first render on. Escape asks before it discards input. */
+const LeaveDialog = createContext((): void => {});
+
+/** Closes the dialog around it, as Escape does. */
+export const CloseButton = ({ children }: { readonly children: string }) => (
+  <button type="button" onClick={useContext(LeaveDialog)}>
+    {children}
+  </button>
+);
+
+/** A modal dialog, which is open from its first render on. It asks before it discards input. */
 export function Dialog({
   element,
   title,
@@ -22,6 +31,9 @@ export function Dialog({
   const onInput = (): void => {
     isEdited.current = true;
   };
+  const leave = (): void => {
+    if (!isEdited.current || confirm('Discard what you have entered?')) element.current?.close();
+  };
   const onKeyDown = (event: KeyboardEvent): void => {
     // The key that has opened the dialog may still be down, and must not submit the form.
     const isHeldEnter = event.key === 'Enter' && event.repeat;
@@ -30,7 +42,7 @@ export function Dialog({
     // The event `cancel` would not do, because a browser lets a page prevent it only once in a row.
     if (event.key !== 'Escape' || !isEdited.current) return;
     event.preventDefault();
-    if (confirm('Discard what you have entered?')) element.current?.close();
+    leave();
   };
 
   // If a double click has opened the dialog, its second click may land on the submit button.
@@ -41,9 +53,21 @@ export function Dialog({
   return (
     <dialog ref={element} aria-label={title} {...{ onInput, onKeyDown, onClick }} {...events}>
       <h2>{title}</h2>
-      {children}
+      <LeaveDialog.Provider value={leave}>{children}</LeaveDialog.Provider>
     </dialog>
   );
+}
+
+/** After each new error, moves the focus to the dialog's field that shows the error. */
+export function useFocusOnInvalid(
+  dialog: RefObject<HTMLElement | null>,
+  error: Error | null,
+): void {
+  useEffect(() => {
+    const control = dialog.current?.querySelector<HTMLElement>('[aria-invalid=true]');
+    control?.closest('details')?.setAttribute('open', '');
+    control?.focus();
+  }, [error]);
 }
 
 /** A form that calls `act` instead of loading a page. */

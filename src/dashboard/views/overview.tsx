@@ -1,14 +1,17 @@
 /** The start page, which sums up the whole cluster. */
+
 import { formatStore } from '../../model/backups/store.ts';
-import { isUserActor } from '../../model/event.ts';
 import { CONDITIONS } from '../../model/tasks/condition.ts';
 import { pluralize } from '../../model/text/counts.ts';
-import { PAGES } from '../../protocol/dashboard-pages.ts';
-import type { EventView } from '../../protocol/events.ts';
 import type { Overview } from '../../protocol/schemas/overview.ts';
-import { formatFailureTolerance, formatManagerRole } from '../../protocol/text/managers.ts';
+import {
+  formatFailureTolerance,
+  formatManagerLog,
+  formatManagerRole,
+} from '../../protocol/text/managers.ts';
 import { Channels } from '../components/channels.tsx';
-import { PageLink, Section, State, TaskLink } from '../components/common.tsx';
+import { Section, State } from '../components/common.tsx';
+import { EventList } from '../components/event-list.tsx';
 import { type Figure, FigureList } from '../components/figure.tsx';
 import { NodeGrid } from '../components/node-grid.tsx';
 import { QueueTable } from '../components/queues/table.tsx';
@@ -16,12 +19,12 @@ import { Runbook } from '../components/runbook.tsx';
 import { type Column, Table } from '../components/table.tsx';
 import { ChartSection, Outcomes, readRange } from '../components/throughput.tsx';
 import { countConditions, toListFilter } from '../conditions.ts';
+import { selectNews } from '../recent-events.ts';
 import { can } from '../rights.ts';
 import { linkTo } from '../router.ts';
-import { capitalize, count, describeEvent, duration, formatTime } from '../text.ts';
+import { capitalize, count, duration, formatTime } from '../text.ts';
 import type { ViewProps } from '../view-props.ts';
 
-const MAX_EVENTS = 6;
 const sumOf = (counts: readonly number[]): number => counts.reduce((sum, value) => sum + value, 0);
 
 export function OverviewPage(props: ViewProps) {
@@ -72,8 +75,11 @@ export function OverviewPage(props: ViewProps) {
           {events.length === 0 ? (
             <p class="quiet">None.</p>
           ) : (
-            <EventList events={events.slice(0, MAX_EVENTS)} />
+            <EventList events={selectNews(events)} />
           )}
+          <p class="quiet news">
+            <a href={linkTo(['events'])}>More events</a>
+          </p>
         </Section>
       </div>
       {seesWholeCluster && <Channels />}
@@ -197,53 +203,16 @@ function Managers({ overview: { managers, cluster } }: { readonly overview: Over
   // Only the leader knows each manager's lag, and for how long it has been disconnected
   // (`silentMs`). If a follower has answered, `managers` is null.
   const rows =
-    managers?.map((manager) => ({ ...manager, role: formatManagerRole(manager) })) ??
-    cluster.managers.map(({ name, role }) => ({ name, role: describeRole(role), lag: null }));
+    managers?.map((manager) => ({
+      ...manager,
+      role: formatManagerRole(manager),
+      log: formatManagerLog(manager),
+    })) ?? cluster.managers.map(({ name, role }) => ({ name, role: describeRole(role), log: '' }));
 
   const columns: Column<(typeof rows)[number]>[] = [
     { title: 'Name', cell: ({ name }) => name },
     { title: 'Role', cell: ({ role }) => <State of={role} /> },
-    { title: 'Behind', class: 'number', cell: ({ lag }) => (lag === null ? '–' : count(lag)) },
+    { title: 'Log', class: 'number', cell: ({ log }) => log || '–' },
   ];
   return <Table columns={columns} rows={rows} keyOf={({ name }) => name} />;
-}
-
-/** Only a user's name is worth showing. Without tokens, every user is called `anybody`. */
-function showsActor({ kind, action, actor }: EventView): boolean {
-  // The actor of a join is the token that the new manager has used.
-  if (actor === null || kind === 'task' || action === 'joinCluster') return false;
-  return isUserActor(actor) && actor !== 'anybody';
-}
-
-const EventList = ({ events }: { readonly events: readonly EventView[] }) => (
-  <ol class="news">
-    {events.map((event) => (
-      <li key={`${event.revision}.${event.index}`}>
-        <time dateTime={new Date(event.at).toISOString()}>{formatTime(event.at)}</time>
-        <span>
-          <Subject event={event} /> {describeEvent(event)}
-          {event.kind === 'task' && event.node !== null && ` on ${event.node}`}
-          {showsActor(event) && <small> by {event.actor}</small>}
-        </span>
-      </li>
-    ))}
-  </ol>
-);
-
-/** What an event is about, with a link if that has a page. */
-function Subject({ event: { kind, id, handler } }: { readonly event: EventView }) {
-  if (kind === 'cluster') return <>The cluster</>;
-  if (kind === 'task')
-    return (
-      <>
-        {handler ?? 'Task'} <TaskLink id={id} />
-      </>
-    );
-
-  const page = PAGES.find(({ path, detail }) => detail && path === `${kind}s`);
-  return (
-    <>
-      {capitalize(kind)} {page === undefined ? id : <PageLink page={page.path} id={id} />}
-    </>
-  );
 }

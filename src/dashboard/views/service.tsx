@@ -121,13 +121,13 @@ function Scale({ service: { id, counts, definition }, action }: Props) {
   );
 }
 
-/** The tag of a version that a user should not take for a safe one, or null. */
+/** The tag of a version that is known to be of no use, or null. */
 function findWarningTag(
   { version: current }: ServiceView,
-  { number, hasServed, hasFailed }: ServiceView['versions'][number],
+  { number, neverStarted, hasFailed }: ServiceView['versions'][number],
 ): string | null {
   if (hasFailed) return 'failed';
-  return number !== current && !hasServed ? 'abandoned' : null;
+  return number !== current && neverStarted ? 'abandoned' : null;
 }
 
 function Versions({ service, action, canChange }: Props & { readonly canChange: boolean }) {
@@ -152,10 +152,10 @@ function Versions({ service, action, canChange }: Props & { readonly canChange: 
               </small>
               <code>{formatRelease(release)}</code>
             </div>
-            {canChange && number !== current && (
+            {canChange && number !== current && !release.neverStarted && (
               <ConfirmButton
                 text={
-                  number < current && warning === null
+                  number < current && release.hasServed && warning === null
                     ? `Roll back to ${number}`
                     : `Roll out ${number} again`
                 }

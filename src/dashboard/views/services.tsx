@@ -2,6 +2,7 @@ import { useState } from 'preact/hooks';
 import { qualify } from '../../model/application.ts';
 import { summarizeError } from '../../model/tasks/error-text.ts';
 import type { ServiceSummary } from '../../protocol/schemas/services.ts';
+import { describeProblem, isDegradedAfterRollback } from '../../protocol/text/instances.ts';
 import { Ago, ErrorMessage, PageLink, State } from '../components/common.tsx';
 import { Field } from '../components/form.tsx';
 import { Deployments } from '../components/services/deployments.tsx';
@@ -93,8 +94,10 @@ const ROLLOUT_COLUMN: Column<ServiceSummary> = {
 };
 
 function Rollout({ service }: { readonly service: ServiceSummary }) {
-  const { rollout, blocked } = service;
-  const reason = blocked ?? (rollout.failure && summarizeError(rollout.failure.reason));
+  const { rollout, blocked, problems } = service;
+  const problem = problems?.[0] && describeProblem(problems[0]);
+  const failure = isDegradedAfterRollback(service) ? null : rollout.failure;
+  const reason = blocked ?? problem ?? (failure && summarizeError(failure.reason));
   return (
     <>
       <span class={reason === null ? undefined : 'error'}>{describeRollout(service)}</span>{' '}

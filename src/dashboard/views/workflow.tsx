@@ -11,10 +11,10 @@ import type { WorkflowStage, WorkflowView } from '../../protocol/schemas/workflo
 import { ActionButton, ConfirmButton } from '../components/action-button.tsx';
 import { Ago, ErrorMessage, Section, State, TaskLink } from '../components/common.tsx';
 import { FactList } from '../components/fact-list.tsx';
+import { RetryChoices, useRetry } from '../components/retry-choices.tsx';
 import { Cause, Holdup } from '../components/workflows/causes.tsx';
 import { WorkflowGraphView } from '../components/workflows/graph.tsx';
 import { Progress } from '../components/workflows/progress.tsx';
-import { RollbackChoice } from '../components/workflows/rollback-choice.tsx';
 import {
   countNotRun,
   countNotRunInStage,
@@ -28,7 +28,6 @@ import { NO_POLLING, useAction, useQuery } from '../hooks.ts';
 import { linkTo } from '../router.ts';
 import { count, formatDateTime } from '../text.ts';
 import type { DetailProps } from '../view-props.ts';
-import { write } from '../write.ts';
 import { cancelTask } from './tasks/actions.ts';
 
 const POLL_MS = 2000;
@@ -38,6 +37,7 @@ export function Workflow({ id, query, scope }: DetailProps) {
   const params = { id };
   const { response: workflow, error, refresh } = useQuery('getWorkflow', { params }, POLL_MS);
   const act = useAction(refresh);
+  const retry = useRetry(id);
 
   if (workflow === null || error?.code === 'workflowNotFound')
     return (
@@ -70,21 +70,13 @@ export function Workflow({ id, query, scope }: DetailProps) {
             class="first"
             title="Runs the failed and cancelled tasks again, and the tasks that depend on them"
             disabled={act.busy}
-            act={() => act.run(() => write('retryTask', { params }))}
+            act={() => act.run(retry)}
           >
             Retry
           </ActionButton>
         )}
       </div>
-      <RollbackChoice
-        error={act.error}
-        retry={() => act.run(() => write('retryTask', { params, query: { afterRollback: true } }))}
-      />
-      {workflow.parentId !== undefined && (
-        <p>
-          These tasks are children of <TaskLink id={workflow.parentId} />.
-        </p>
-      )}
+      <RetryChoices id={id} error={act.error} retry={(choice) => act.run(() => retry(choice))} />
       <Stages workflow={workflow} opened={query['stage']} showsNodes={scope === undefined} />
       <Section title="Details">
         <Details workflow={workflow} />

@@ -8,15 +8,16 @@ import {
   findFailingNodes,
   findStuckTasks,
 } from '../../cluster/queries/nodes/failing-nodes.ts';
+import { listBoundServices } from '../../cluster/queries/services/bound-services.ts';
 import { describeWork, isDegraded } from '../../cluster/state/nodes/failure-rates.ts';
 import type { NodeEntry } from '../../cluster/state/state.ts';
-import { canSee, isWithin, scopeOf, toScope } from '../../model/access/scope.ts';
+import { canSee, inScope, isWithin, scopeOf, toScope } from '../../model/access/scope.ts';
 import { type Alert, createAlert } from '../../model/alert.ts';
 import { isCrashLooping } from '../../model/nodes/crashes.ts';
 import { isLow, MEMORY_LIMIT_ADVICE } from '../../model/nodes/usage.ts';
 import { joinsNetwork } from '../../model/services/addresses.ts';
 import type { Task } from '../../model/task.ts';
-import { formatFirst } from '../../model/text/counts.ts';
+import { formatFirst, formatNames } from '../../model/text/counts.ts';
 import { formatDuration } from '../../model/text/durations.ts';
 import { shell } from '../../model/text/shell.ts';
 import type { ClusterTime } from '../../model/time.ts';
@@ -118,15 +119,24 @@ export function computeLostNodeAlerts(query: AlertQuery): Alert[] {
       const isIntended = isStoppedOnPurpose(node);
       const text = isIntended
         ? `A node is lost: ${id}. The node had been drained, or its worker had been asked to stop.`
-        : `A node is lost: ${id}. Work from a lost node is moved to other nodes.`;
+        : `A node is lost: ${id}. ${describeLostWork(query, [node])}`;
       const alert = createNodeAlert('nodeLost', id, text);
       return isIntended ? { ...alert, level: 'warn' } : alert;
     });
 
   const names = formatFirst(lost, MAX_NAMED_NODES, ({ id }) => id);
-  const text = `${lost.length} nodes are lost: ${names}. Work from a lost node is moved to other nodes.`;
+  const text = `${lost.length} nodes are lost: ${names}. ${describeLostWork(query, lost)}`;
   const alert = createAlert('nodeLost', null, text, 'nodes?text=lost');
   return [lost.every(isStoppedOnPurpose) ? { ...alert, level: 'warn' } : alert];
+}
+
+function describeLostWork({ state, scope }: AlertQuery, lost: readonly NodeEntry[]): string {
+  const bound = listBoundServices(state, new Set(lost.map(({ id }) => id)))
+    .filter(({ service }) => inScope(scope, service.queue))
+    .map(({ service }) => service.id);
+  const exception =
+    bound.length > 0 ? `, except for ${formatNames('service', bound)}, whose data is there` : '';
+  return `Work from a lost node is moved to other nodes${exception}.`;
 }
 
 /** If more than `maxNamed` workers keep crashing, a further alert says how many there are. */

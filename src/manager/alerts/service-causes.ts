@@ -3,16 +3,17 @@
  * broken.
  */
 import { isDown, isRepair } from '../../cluster/queries/services/outages.ts';
-import { type ObservedInstance, observeAll } from '../../cluster/queries/services/services.ts';
+import {
+  MAX_BACKOFF_MS,
+  type ObservedInstance,
+  observeAll,
+} from '../../cluster/queries/services/services.ts';
 import { isOffApplicationNode, isSuitable } from '../../cluster/state/nodes/placement.ts';
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.ts';
 import { getVersion, type Service, toInstanceSpec } from '../../model/service.ts';
 import type { ClusterTime } from '../../model/time.ts';
 import { isStoppedOnPurpose } from '../membership/scrape-targets.ts';
 import type { ServiceStatus } from '../summaries/services.ts';
-
-/** The first replacement of a failed instance is created within this time. */
-const MAX_BACKOFF_MS = 60_000;
 
 /**
  * - lastNodeLost: a global service, which runs on every suitable node, has lost its last node.

@@ -21,6 +21,7 @@ import { describeUnkeptPath, listUnkeptPaths } from '../../model/services/image-
 import { summarizeError } from '../../model/tasks/error-text.ts';
 import { shell } from '../../model/text/shell.ts';
 import type { WallTime } from '../../model/time.ts';
+import { isDegradedAfterRollback } from '../../protocol/text/instances.ts';
 import type { Replica } from '../replica/replica.ts';
 import type { ServiceStatus } from '../summaries/services.ts';
 import type { DiagnosedService } from './service-causes.ts';
@@ -86,7 +87,7 @@ function findServiceAlert(status: DiagnosedService, dateMs: WallTime): DetailedA
 }
 
 function findRolloutTrouble(
-  { id, blocked, held, rollout }: ServiceStatus,
+  { id, state, blocked, held, rollout }: ServiceStatus,
   dateMs: WallTime,
 ): Finding | null {
   if (blocked !== null) return { code: 'serviceBlocked', detail: `, and is blocked: ${blocked}.` };
@@ -104,6 +105,7 @@ function findRolloutTrouble(
       detail: `. Version ${failure.version} failed: ${failure.reason}`,
     };
 
+  if (isDegradedAfterRollback({ state, rollout })) return null;
   // Report a rollback for an hour only: it stays the latest rollout until the next update, if any.
   if (rollout.state === 'rolledBack' && dateMs - failure.at >= HOUR_MS) return null;
   return {

@@ -13,6 +13,7 @@ import type {
 import type { ScheduleId } from '../../model/ids.ts';
 import { asRunning, getVersion } from '../../model/service.ts';
 import type { DeploymentView } from '../../protocol/schemas/deployments.ts';
+import { findIntervention } from '../../protocol/text/deployments.ts';
 import { formatRun } from '../../protocol/text/run.ts';
 import type { Replica } from '../replica/replica.ts';
 import {
@@ -62,12 +63,18 @@ export function toDeploymentView(
       action: change.action,
       fields: [...change.fields],
       version: change.version,
-      kept: change.kept && { code: change.kept, text: KEPT_TEXTS[change.kept] },
+      kept: change.kept && {
+        code: change.kept,
+        text: describeKept(change.kept, findIntervention(failure, change)),
+      },
       now: describeNow(replica.state, change, scope),
     })),
     failure: failure && describeFailure(replica, withoutForeignTasks(failure, scope), visibleIds),
   };
 }
+
+const describeKept = (reason: KeptReason, intervention: string | null): string =>
+  intervention === null ? KEPT_TEXTS[reason] : `it was ${intervention}, and stays that way`;
 
 /** Adds advice to the reason. Returns null if the service that has failed is not visible. */
 function describeFailure(

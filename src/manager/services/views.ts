@@ -33,6 +33,7 @@ import { failureView, getServiceStatus, toDate } from '../summaries/services.ts'
 import { toDefinition } from './definition.ts';
 import { diff, diffServices } from './diff.ts';
 import { listHandlerWarnings } from './handler-warnings.ts';
+import { listInstanceProblems } from './instance-problems.ts';
 import { describeDependencies } from './notes.ts';
 import { describeProbation } from './probation-view.ts';
 import { listRouteWarnings } from './routes.ts';
@@ -59,6 +60,7 @@ export function toSummary(
   ];
 
   const { id, ...status } = getServiceStatus(replica, service, scope, instances);
+  const problems = listInstanceProblems(replica, service, instances);
   // A finished probation would make the list of all services long, so only `toView` shows it.
   const probation =
     findCurrentProbation(service) &&
@@ -69,6 +71,7 @@ export function toSummary(
     queue,
     mode: service.replicas === null ? 'global' : 'replicated',
     ...status,
+    ...(problems.length > 0 && { problems }),
     ...(probation && { probation }),
     ...(beforeRolloutTaskId && { beforeRolloutTaskId }),
     ...(warnings.length > 0 && { warnings }),
@@ -139,6 +142,7 @@ export function toView(replica: Replica, service: Service, caller: Caller | null
       healthy: healthy.filter(({ instance }) => instance.version === version.number).length,
       hasServed: service.servedVersions.includes(version.number),
       hasFailed: hasFailed(service, version.number),
+      ...(version.hold && { neverStarted: true as const }),
       // The oldest version is compared with itself, and so has no changes.
       changes: diffVersions(service.versions[index - 1] ?? version, version),
       ...(version.template.task.run.type === 'container' && { imageDigest: version.imageDigest }),

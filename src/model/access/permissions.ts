@@ -1,5 +1,6 @@
 /* Who may do what. The API, `apply` and the dashboard all ask these functions. */
 
+import type { QueueSettings } from '../queue.ts';
 import { listSecretIds, toSecretOwner } from '../secret.ts';
 import type { Role } from './credentials.ts';
 import { findOutOfScope, inScope, runsOnlyHandlers, toScope } from './scope.ts';
@@ -91,3 +92,27 @@ export function findDenial(rights: Rights | null, task: Target): Denial | null {
   if (!allows(rights.role, 'submit')) return { code: 'role', needs: 'submit' };
   return checkRestrictions(getRestrictions(rights), task);
 }
+
+/**
+ * A limit only holds the queue's own tasks back. The other settings can delete tasks, change how
+ * they run, or take slots from other teams.
+ */
+const IS_LIMIT: Record<keyof QueueSettings, boolean> = {
+  concurrency: true,
+  rateLimit: true,
+  limitedBy: true,
+  perGroup: true,
+  groupLimits: true,
+  maxPending: true,
+  weight: false,
+  ordered: false,
+  haltOnFailure: false,
+  retention: false,
+  defaults: false,
+};
+
+/** For a caller that may update the queue. Without the role operate, it may change only limits. */
+export const mayChangeQueueSetting = (rights: Rights | null, name: string): boolean =>
+  rights === null ||
+  allows(rights.role, 'operate') ||
+  IS_LIMIT[name as keyof QueueSettings] === true;

@@ -3,6 +3,7 @@
 import { type Static, Type } from 'typebox';
 import type { NodeUsage } from '../../model/nodes/usage.ts';
 import { ULIMIT_PATTERN } from '../../model/options/ulimits.ts';
+import { PREVIEW } from '../../model/stability.ts';
 import {
   closed,
   DeviceIds,
@@ -254,6 +255,22 @@ export const NodeViewSchema = Type.Object({
       {
         description:
           'Set if slots of this node are kept idle, because a quarantined job must run alone. Lists of nodes leave this field out',
+      },
+    ),
+  ),
+  boundServices: Type.Optional(
+    Type.Array(
+      Type.Object({
+        id: Type.String(),
+        data: Type.String({ description: '`volume NAME`, or the path of a mounted directory' }),
+        isRunning: Type.Boolean({
+          description: 'Whether the service has an instance here that is not being stopped',
+        }),
+      }),
+      {
+        ...PREVIEW,
+        description:
+          'The services that cannot leave this node, because their data is here. Only set if the node is draining or lost. Lists of nodes leave this field out',
       },
     ),
   ),

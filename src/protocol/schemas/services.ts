@@ -476,6 +476,19 @@ const InstanceViewSchema = Type.Object({
  */
 export type InstanceView = Static<typeof InstanceViewSchema>;
 
+const InstanceProblemSchema = Type.Object({
+  code: Type.Enum(['failed', 'notHealthyYet', 'unhealthy', 'nodeLost'], {
+    description:
+      '`failed` means that the instance has failed, and no replacement has proven itself yet. With `notHealthyYet` it fails its health check but still has time to start, and with `unhealthy` it has no more time',
+  }),
+  instanceId: Type.String(),
+  version: Type.Integer(),
+  nodeId: Nullable(Type.String()),
+  at: Type.Number({ description: 'When the problem began' }),
+  reason: Type.String(),
+});
+export type InstanceProblem = Static<typeof InstanceProblemSchema>;
+
 const FailureFields = {
   instanceId: Type.String(),
   version: Type.Integer(),
@@ -527,6 +540,12 @@ const ServiceSummarySchema = Type.Object({
     ),
   }),
   blocked: Nullable(Type.String({ description: 'Why an instance cannot start, and what to do' })),
+  problems: Type.Optional(
+    Type.Array(InstanceProblemSchema, {
+      description:
+        'Why instances do not serve now, with one example of each cause. Missing if there is no such cause',
+    }),
+  ),
   rollout: Type.Object({
     state: Type.Enum(ROLLOUT_STATES),
     startedAt: Type.Number(),
@@ -592,6 +611,12 @@ export const ServiceViewSchema = Type.Object({
         description:
           "Whether the version's rollout has failed, or the version has crashed and was left behind",
       }),
+      neverStarted: Type.Optional(
+        Type.Literal(true, {
+          description:
+            'Set if the version has not passed its `dependsOn` and `beforeRollout`. A rollback to such a version is refused',
+        }),
+      ),
       changes: Differences('How this version differs from the previous version in this list'),
       imageDigest: Type.Optional(
         Nullable(

@@ -6,11 +6,18 @@ const VERBS = { create: 'add', update: 'change', remove: 'remove' } as const;
 const MAX_NAMED_CHANGES = 8;
 
 /** For example `change web (image, env.TAG), add schedule cleanup`. */
-export function describeChanges({ application, changes, rollbackTo }: DeploymentView): string {
-  const texts = changes.slice(0, MAX_NAMED_CHANGES).map(({ kind, id, action, fields, kept }) => {
+export function describeChanges({
+  application,
+  changes,
+  rollbackTo,
+  failure,
+}: DeploymentView): string {
+  const texts = changes.slice(0, MAX_NAMED_CHANGES).map((change) => {
+    const { kind, id, action, fields, kept } = change;
     const name = toLocalName(application, id);
     const subject = kind === 'schedule' ? `schedule ${name}` : name;
-    if (rollbackTo !== null && kept !== null) return `leave ${subject} alone`;
+    const wasSkipped = kept !== null && findIntervention(failure, change) === null;
+    if (rollbackTo !== null && wasSkipped) return `leave ${subject} alone`;
 
     const hasDetails = action === 'update' && fields.length > 0;
     return `${VERBS[action]} ${subject}${hasDetails ? ` (${fields.join(', ')})` : ''}`;
@@ -23,3 +30,17 @@ export function describeChanges({ application, changes, rollbackTo }: Deployment
 
 export const describeTarget = (rollbackTo: number): string =>
   rollbackTo === 0 ? 'what ran before deployment 1' : `deployment ${rollbackTo}`;
+
+const INTERVENTIONS = {
+  rolloutFailed: null,
+  serviceRolledBack: 'rolled back by hand',
+  serviceRemoved: 'removed by hand',
+} as const;
+
+/** What a user has done to this part, if that has ended the deployment. Otherwise null. */
+export function findIntervention(
+  failure: Pick<NonNullable<DeploymentView['failure']>, 'cause' | 'serviceId'> | null,
+  { kind, id }: { readonly kind: string; readonly id: string },
+): string | null {
+  return kind === 'service' && failure?.serviceId === id ? INTERVENTIONS[failure.cause] : null;
+}

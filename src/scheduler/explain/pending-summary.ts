@@ -11,6 +11,7 @@ import { dueAt } from '../../cluster/state/queues/waiting-tasks.ts';
 import type { ClusterState, TaskEntry } from '../../cluster/state/state.ts';
 import { nextDeadline } from '../../cluster/state/tasks/deadlines.ts';
 import { queueOf, schedulingQueueOf } from '../../model/queue.ts';
+import { isScheduleKey } from '../../model/schedule.ts';
 import { handlerOf, type Task } from '../../model/task.ts';
 import { getShownLimit } from '../../model/tasks/attempts.ts';
 import { shell } from '../../model/text/shell.ts';
@@ -74,10 +75,12 @@ function describeWaits(state: ClusterState, task: TaskEntry, { time }: ExplainCo
     sentences.push(`It waits until ${time(dueAt(task))} (${describeDelay(task)}).`);
 
   const keyHolder = state.uniqueKeys.getBlocker(task);
-  if (keyHolder !== null)
-    sentences.push(
-      `It waits until task ${keyHolder} has ended, because that task has the same unique key.`,
-    );
+  if (keyHolder !== null) {
+    const reason = isScheduleKey(task.own.unique?.key, task.options.scheduleId)
+      ? 'the runs of its schedule must not overlap'
+      : 'that task has the same unique key';
+    sentences.push(`It waits until task ${keyHolder} has ended, because ${reason}.`);
+  }
 
   const queue = schedulingQueueOf(task);
   const clusterPausedAt = state.paused.get(toClusterPause(queue));

@@ -85,6 +85,8 @@ export interface InstanceLaunch {
 const MIN_BACKOFF_MS = 1000;
 const MAX_BACKOFF_MS = 60_000;
 const STABLE_MS = 120_000;
+/** The output of a check can differ each time, and each report is a write to the cluster's log. */
+const MESSAGE_INTERVAL_MS = 5000;
 
 /**
  * If a port is published at one specific address, the check must use that address, because the
@@ -131,6 +133,11 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
   #activity = new AbortController();
   /** null before the first report of this process. */
   #health: InstanceStatus['health'] | null = null;
+  /** The message of the last report, and when that report was made. */
+  #reported: { readonly message: string | null; readonly atMs: number } = {
+    message: null,
+    atMs: 0,
+  };
   /** Once the digest is known, every restart in place uses exactly that image. */
   #imageDigest: string | null;
   #imageVolumes: readonly string[] | undefined;
@@ -479,13 +486,22 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
   }
 
   #setHealth(health: InstanceStatus['health'], message: string | null): void {
-    if (health === this.#health) return;
+    const hasNews = health === 'starting' && this.#isNewMessage(message);
+    if (health === this.#health && !hasNews) return;
     this.#health = health;
     this.#wasListed ||= health === 'healthy';
     this.#report(message);
   }
 
+  /** A start can fail its checks for minutes, and users need to know why before it is given up. */
+  #isNewMessage(message: string | null): boolean {
+    const { message: last, atMs } = this.#reported;
+    if (message === last) return false;
+    return last === null || this.#host.clock.nowMs() - atMs >= MESSAGE_INTERVAL_MS;
+  }
+
   #report(message: string | null, onAccepted?: () => void): void {
+    this.#reported = { message, atMs: this.#host.clock.nowMs() };
     const status = {
       health: this.#health as InstanceStatus['health'],
       message,

@@ -270,10 +270,14 @@ t.test('causes', { timeout: 900_000 }, async (t) => {
     });
     await deploy('exit 2', 'progressing', { update: { minHealthyTime: '1h', maxFailures: 100 } });
     await waitFor('a crash', async () => (await client.services.get('web')).rollout.failures > 0);
-    await deploy('exec sleep 607', 'progressing', tooLarge);
-    await version(7).waitFor();
-    const tags = [4, 5, 6].map((number) => version(number).locator('.tag').allInnerTexts());
-    t.same(await Promise.all(tags), [['abandoned'], ['failed'], ['failed']]);
+    // Version 7 never passes its migration, so it cannot be rolled out again.
+    await deploy('exec sleep 607', 'progressing', { beforeRollout: { command: ['sleep', '600'] } });
+    await deploy('exec sleep 608', 'progressing', tooLarge);
+    await version(8).waitFor();
+    const tags = [4, 5, 6, 7].map((number) => version(number).locator('.tag').allInnerTexts());
+    t.same(await Promise.all(tags), [[], ['failed'], ['failed'], ['abandoned']]);
+    t.same(await version(4).getByRole('button').allInnerTexts(), ['Roll out 4 again']);
+    t.equal(await version(7).getByRole('button').count(), 0);
 
     await client.volumes.create('data', 'w1');
     await waitFor('the volume', async () => (await client.volumes.get('data')).state === 'ready');

@@ -24,6 +24,8 @@ export const listParts: ListParts = () => [
           'e2e/browser/clicks.long',
           'e2e/browser/jobs.long',
           'e2e/browser/outages.long',
+          'e2e/browser/upkeep.long',
+          'e2e/browser/wording.long',
         ]),
         tools: ['chromium'],
       },

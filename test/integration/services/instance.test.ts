@@ -430,3 +430,39 @@ t.test("a port opens where it asks, within the worker's bind address", async (t)
   t.equal(await choose('advertised', foreign, '10.0.0.1'), '10.0.0.1', 'behind NAT');
   await t.rejects(choose('advertised', foreign, '::'), /is not one of this machine/);
 });
+
+t.test('a starting instance reports why its check fails, but not each new output', async (t) => {
+  const { start, elapse } = createWorker();
+  const healthCheck = {
+    type: 'command',
+    argv: ['check'],
+    interval: 500,
+    timeout: 1000,
+    failureThreshold: 2,
+  } as const;
+  let output = 'no database';
+  const reports: InstanceStatus[] = [];
+  const instance = await start(
+    { instance: { ...OPTIONS, healthCheck } },
+    {
+      report: (status) => void reports.push(status),
+      executor: {
+        start(_, hooks) {
+          const exec = async () => ({ error: 'failed', output });
+          hooks.onStarted?.({ address: null, exec, imageDigest: DIGEST, healthCheck: null });
+          return { done: new Promise(() => {}), stop() {} };
+        },
+      },
+    },
+  );
+  const listMessages = () => reports.map(({ health, message }) => `${health} ${message}`);
+
+  await elapse(1000);
+  output = 'no cache';
+  await elapse(1000);
+  t.same(listMessages(), ['starting null', 'starting check: failed: no database']);
+
+  await elapse(30_000);
+  t.same(listMessages().slice(2), ['starting check: failed: no cache']);
+  instance.attempt.detach();
+});

@@ -256,11 +256,11 @@ export class ServiceCluster {
     await this.sim.wait(this.sim.report(this.sim.leader, worker.id, worker.session, items));
   }
 
-  async setHealth(instanceId: string, health: string): Promise<void> {
+  async setHealth(instanceId: string, health: string, message?: string): Promise<void> {
     for (const worker of this.workers.values())
       for (const attempt of worker.attempts.values())
         if (attempt.taskId === instanceId)
-          await this.report(worker, [toHealthReport(worker, attempt, health)]);
+          await this.report(worker, [toHealthReport(worker, attempt, health, undefined, message)]);
   }
 
   /** The process of a running task ends with the exit code 0. */
@@ -420,13 +420,14 @@ function toHealthReport(
   { taskId, epoch, instance }: Assignment,
   health: string,
   digest?: string,
+  message: string | null = null,
 ) {
   const ports = Object.fromEntries(
     (instance?.allPorts ?? instance?.ports ?? []).map(({ name }) => [name, 20_000 + epoch]),
   );
   const status = {
     health,
-    message: null,
+    message,
     host: id,
     ports,
     imageDigest: instance?.imageDigest ?? digest,

@@ -317,7 +317,7 @@ export const isExempt = ({ nodes }: ClusterState, service: Service, nodeId: Node
     (nodes.get(nodeId as NodeId)?.registeredAt ?? 0) > service.rollout.startedAt);
 
 const MIN_BACKOFF_MS = 1000;
-const MAX_BACKOFF_MS = 60_000;
+export const MAX_BACKOFF_MS = 60_000;
 const MAX_DOUBLINGS = 16;
 
 /** When a failed instance is replaced. */

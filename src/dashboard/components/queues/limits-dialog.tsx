@@ -1,11 +1,22 @@
-import { useRef, useState } from 'preact/hooks';
+import { useContext, useRef, useState } from 'preact/hooks';
+import { mayChangeQueueSetting } from '../../../model/access/permissions.ts';
 import { getOwnLimits, type StartLimits } from '../../../model/queue.ts';
 import { formatExactDuration } from '../../../model/text/durations.ts';
 import type { QueueOptions, QueueView } from '../../../protocol/schemas/queues.ts';
+import type { ApiError } from '../../api.ts';
 import { useAction } from '../../hooks.ts';
+import { CurrentCaller, toRights } from '../../rights.ts';
 import { write } from '../../write.ts';
 import { ErrorMessage } from '../common.tsx';
-import { Dialog, Field, Form, toDuration, toNumberOrText } from '../form.tsx';
+import {
+  CloseButton,
+  Dialog,
+  Field,
+  Form,
+  toDuration,
+  toNumberOrText,
+  useFocusOnInvalid,
+} from '../form.tsx';
 
 /** The text of each input, by the path of its setting. Empty means the default. */
 type Fields = { readonly [path: string]: string };
@@ -37,10 +48,15 @@ export function LimitsDialog({
     onChange();
   });
 
+  const rights = toRights(useContext(CurrentCaller));
+  const invalidField = findInvalidField(save.error, fields);
+  useFocusOnInvalid(dialog, save.error);
+
   const input = (path: string, label: string, placeholder: string, { disabled = false } = {}) => (
     <Field
       {...{ label, placeholder, disabled }}
       value={fields[path] ?? ''}
+      error={path === invalidField ? save.error?.problem?.reason : undefined}
       onChange={(value) => setFields((before) => ({ ...before, [path]: value }))}
     />
   );
@@ -85,7 +101,7 @@ export function LimitsDialog({
             <fieldset>
               <legend>Submits and fairness</legend>
               {input('maxPending', 'Max pending', 'no limit')}
-              {input('weight', 'Weight', '1')}
+              {mayChangeQueueSetting(rights, 'weight') && input('weight', 'Weight', '1')}
             </fieldset>
           </>
         ) : (
@@ -95,11 +111,9 @@ export function LimitsDialog({
           Changes apply to waiting tasks at once. Tasks that are already running will not be
           stopped. Write a period as 1s, 5m or 1h.
         </p>
-        <ErrorMessage error={save.error} />
+        <ErrorMessage error={invalidField === null ? save.error : null} />
         <div class="buttons">
-          <button type="button" onClick={() => dialog.current?.close()}>
-            Cancel
-          </button>
+          <CloseButton>Cancel</CloseButton>
           <button type="submit" class="first">
             Save
           </button>
@@ -107,6 +121,17 @@ export function LimitsDialog({
       </Form>
     </Dialog>
   );
+}
+
+/** The field that an error is about, or null. `groupLimits.acme.rateLimit.max` is the field `max`. */
+function findInvalidField(error: ApiError | null, fields: Fields): string | null {
+  const path = error?.problem?.path ?? [];
+  const name = path
+    .slice(path[0] === 'groupLimits' ? 2 : 0)
+    .join('.')
+    .replace(/rateLimit$/, 'max')
+    .replace('rateLimit.', '');
+  return Object.hasOwn(fields, name) ? name : null;
 }
 
 const formatLimits = (prefix: string, { concurrency, rateLimit: rate }: StartLimits): Fields => ({

@@ -1,6 +1,6 @@
 import { useState } from 'preact/hooks';
 import type { DeploymentView } from '../../../protocol/schemas/deployments.ts';
-import { describeChanges } from '../../../protocol/text/deployments.ts';
+import { describeChanges, findIntervention } from '../../../protocol/text/deployments.ts';
 import { useQuery } from '../../hooks.ts';
 import { Ago, ErrorMessage, Section, State } from '../common.tsx';
 import { Choice } from '../form.tsx';
@@ -77,7 +77,8 @@ function Entry({ deployment }: { readonly deployment: DeploymentView }) {
       )}
       {changes.map(
         ({ kind, id, kept }) =>
-          kept && (
+          kept &&
+          findIntervention(failure, { kind, id }) === null && (
             <p key={`${kind} ${id}`} class="quiet">
               {id}: {kept.text}
             </p>

@@ -1,3 +1,4 @@
+import { useState } from 'preact/hooks';
 import { summarizeError } from '../../../model/tasks/error-text.ts';
 import type { AuditEvent } from '../../../protocol/schemas/events.ts';
 import type { ServiceView } from '../../../protocol/schemas/services.ts';
@@ -44,6 +45,7 @@ export function History({
 }: {
   readonly service: ServiceView;
 }) {
+  const [showsAll, setShowsAll] = useState(false);
   const query = {
     queue,
     type: 'service,instance.starting,instance.healthy,instance.unhealthy,instance.stopping',
@@ -77,13 +79,18 @@ export function History({
       <ErrorMessage error={error} />
       {response !== null && entries.length === 0 && <p class="quiet">None lately.</p>}
       <ol class="service-events">
-        {entries.slice(0, SHOWN_EVENTS).map(({ key, at, text }) => (
+        {(showsAll ? entries : entries.slice(0, SHOWN_EVENTS)).map(({ key, at, text }) => (
           <li key={key}>
             <Ago at={at} />
             <p>{text}</p>
           </li>
         ))}
       </ol>
+      {entries.length > SHOWN_EVENTS && (
+        <button type="button" onClick={() => setShowsAll(!showsAll)}>
+          {showsAll ? 'Show fewer events' : 'Show more events'}
+        </button>
+      )}
     </Section>
   );
 }

@@ -1,9 +1,14 @@
 import { isPreflightId } from '../../../model/tasks/kind.ts';
 import { pluralize } from '../../../model/text/counts.ts';
-import type { ServiceSummary, ServiceView } from '../../../protocol/schemas/services.ts';
+import type {
+  InstanceProblem,
+  ServiceSummary,
+  ServiceView,
+} from '../../../protocol/schemas/services.ts';
+import { isDegradedAfterRollback, PROBLEM_TEXTS } from '../../../protocol/text/instances.ts';
 import { describeProbationWait } from '../../../protocol/text/probation.ts';
 import { linkTo } from '../../router.ts';
-import { count, stripColours } from '../../text.ts';
+import { clusterNow, count, duration, stripColours } from '../../text.ts';
 import { Ago, TaskLink } from '../common.tsx';
 import { ErrorView } from '../error-view.tsx';
 import { Progress } from '../workflows/progress.tsx';
@@ -17,18 +22,17 @@ const hasFailingInstances = (service: ServiceView): boolean =>
 /** The CSS class that gives the section its colour. */
 function getTone(service: ServiceView): string {
   if (service.rollout.failure !== null || hasFailingInstances(service)) return 'bad';
-  if (service.blocked !== null) return 'warn';
+  if (service.blocked !== null || service.problems !== undefined) return 'warn';
   return isRollingOut(service) ? '' : 'good';
 }
 
 /** The progress of the latest rollout, and why it is stuck or has failed. */
 export function Rollout({ service }: { readonly service: ServiceView }) {
-  const { rollout, blocked, failures, instances } = service;
-
-  // If the whole rollout has failed, its failure is shown instead of the latest failure.
-  const showsLatestFailure = rollout.failure === null && hasFailingInstances(service);
-  const latestFailure = showsLatestFailure ? failures.at(-1) : undefined;
-  const unhealthy = instances.find(({ state, message }) => state !== 'healthy' && message !== null);
+  const { rollout, blocked, instances } = service;
+  // If the rollout's failure is shown, it must not be shown again as a problem.
+  const problems = service.problems?.filter(
+    ({ code, instanceId }) => code !== 'failed' || instanceId !== rollout.failure?.instanceId,
+  );
   const waiting = instances.find(({ state }) => state === 'pending');
   const probationWait = describeProbationWait(service.probation);
 
@@ -53,23 +57,52 @@ export function Rollout({ service }: { readonly service: ServiceView }) {
           <b>Warning:</b> {text}.
         </p>
       ))}
-      {unhealthy !== undefined && (
-        <p>
-          The health check of <TaskLink id={unhealthy.id} /> fails: {unhealthy.message}
-        </p>
-      )}
-      {latestFailure !== undefined && <Failure failure={latestFailure} />}
-      {rollout.failure !== null && (
-        <>
-          <Failure
-            failure={rollout.failure}
-            earlierFailures={rollout.failures - 1}
-            isBeforeRolloutTask={rollout.failure.instanceId === service.beforeRolloutTaskId}
-          />
-          {rollout.failure.instanceId !== null && <Output text={rollout.failure.output} />}
-        </>
-      )}
+      {problems?.map((problem) => (
+        <Problem key={problem.code} problem={problem} />
+      ))}
+      <RolloutFailure service={service} />
     </section>
+  );
+}
+
+function Problem({ problem }: { readonly problem: InstanceProblem }) {
+  const { code, instanceId, version, at, reason } = problem;
+  if (code === 'failed') return <Failure failure={problem} />;
+  return (
+    <p>
+      Instance <TaskLink id={instanceId} /> of version {version} {PROBLEM_TEXTS[code]} (for{' '}
+      {duration(clusterNow() - at)}): {reason}
+    </p>
+  );
+}
+
+/** Why the rollout has failed, or the latest failure that counts against it. */
+function RolloutFailure({ service }: { readonly service: ServiceView }) {
+  const { version, rollout, failures, problems } = service;
+  const { failure } = rollout;
+  if (failure === null) {
+    const latest = failures.findLast((one) => one.version === version);
+    const isShown = problems?.some(({ code }) => code === 'failed');
+    const counts = isRollingOut(service) && rollout.failures > 0;
+    return latest !== undefined && counts && !isShown ? <Failure failure={latest} /> : null;
+  }
+
+  const details = (
+    <>
+      <Failure
+        failure={failure}
+        earlierFailures={rollout.failures - 1}
+        isBeforeRolloutTask={failure.instanceId === service.beforeRolloutTaskId}
+      />
+      {failure.instanceId !== null && <Output text={failure.output} />}
+    </>
+  );
+  if (!isDegradedAfterRollback(service)) return details;
+  return (
+    <details>
+      <summary>Why version {failure.version} had failed</summary>
+      {details}
+    </details>
   );
 }
 
@@ -131,7 +164,10 @@ const Output = ({ text }: { readonly text: string }) =>
   );
 
 /** The latest rollout in a few words. */
-export function describeRollout({ rollout, version, blocked, held }: ServiceSummary): string {
+export function describeRollout(service: ServiceSummary): string {
+  const { rollout, version, blocked, held } = service;
+  if (isDegradedAfterRollback(service)) return `Version ${version} is rolled out`;
+
   // `blocked` says why the rollout makes no progress. That is expected while the version is `held`,
   // for example until its dependencies are ready.
   const obstructed = held ? 'Waiting to roll out' : 'Stuck rolling out';

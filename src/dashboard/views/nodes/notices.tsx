@@ -1,9 +1,10 @@
 import type { ComponentChildren } from 'preact';
 import { pluralize } from '../../../model/text/counts.ts';
 import type { NodeView } from '../../../protocol/schemas/nodes.ts';
-import { Ago } from '../../components/common.tsx';
+import { describeBoundService } from '../../../protocol/text/nodes.ts';
+import { Ago, PageLink } from '../../components/common.tsx';
 import { linkTo } from '../../router.ts';
-import { clusterNow, duration } from '../../text.ts';
+import { clusterNow, duration, formatDateTime } from '../../text.ts';
 
 const Notice = ({
   level,
@@ -25,8 +26,9 @@ export function Notices({ node }: { readonly node: NodeView }) {
   if (state === 'lost')
     return (
       <Notice level="bad" title="Lost.">
-        Its worker stopped responding <Ago at={node.updatedAt} />, and its tasks went to other
-        nodes. The node will be ready again when its worker reconnects.
+        Its worker stopped responding <Ago at={node.updatedAt} />. Tasks that can run elsewhere are
+        retried on other nodes. The node will return when its worker reconnects.
+        <BoundServices node={node} />
       </Notice>
     );
 
@@ -114,10 +116,22 @@ const Quarantine = ({ taskId, running, until, idleSlots }: NonNullable<NodeView[
   </Notice>
 );
 
-function Draining({ node: { tasks, drainDeadline, stopping } }: { readonly node: NodeView }) {
+const BoundServices = ({ node }: { readonly node: NodeView }) => (
+  <>
+    {node.boundServices?.map((service) => (
+      <p key={service.id}>
+        Service <PageLink page="services" id={service.id} /> {describeBoundService(node, service)}
+      </p>
+    ))}
+  </>
+);
+
+function Draining({ node }: { readonly node: NodeView }) {
+  const { tasks, drainDeadline, stopping } = node;
   const remainingMs = drainDeadline - clusterNow();
   const when = remainingMs > 0 ? `in ${duration(remainingMs)}` : 'now';
-  const deadlineNote = drainDeadline > 0 ? `, and will be stopped ${when}` : '';
+  const deadlineNote =
+    drainDeadline > 0 ? `, and will be stopped ${when} (${formatDateTime(drainDeadline)})` : '';
 
   return (
     <Notice level="warn" title={stopping ? 'Its worker is shutting down.' : 'Draining.'}>
@@ -125,6 +139,7 @@ function Draining({ node: { tasks, drainDeadline, stopping } }: { readonly node:
       {tasks === 0
         ? 'It is empty.'
         : `${pluralize(tasks, 'task is', 'tasks are')} left${deadlineNote}.`}
+      <BoundServices node={node} />
     </Notice>
   );
 }

@@ -4,8 +4,7 @@ import { pluralize } from '../../../model/text/counts.ts';
 import { ActionButton } from '../../components/action-button.tsx';
 import { ErrorMessage, TaskLink } from '../../components/common.tsx';
 import { Dialog } from '../../components/form.tsx';
-import { withoutOverride } from '../../components/workflows/rollback-choice.tsx';
-import { count } from '../../text.ts';
+import { count, withoutRetryAdvice } from '../../text.ts';
 import { UnknownOutcome } from '../../write.ts';
 import { Samples } from '../failures/samples.tsx';
 import { CANCEL, RUN_NOW, type TaskAction } from './actions.ts';
@@ -201,7 +200,7 @@ export const Rejections = ({
   <ul aria-label={label}>
     {rejected.map(({ id, detail }) => (
       <li key={id}>
-        <TaskLink id={id} /> {withoutOverride(detail)}
+        <TaskLink id={id} /> {withoutRetryAdvice(detail)}
       </li>
     ))}
     {rejectedCount > rejected.length && <li>And {count(rejectedCount - rejected.length)} more.</li>}

@@ -1,10 +1,9 @@
 import { useState } from 'preact/hooks';
-import { ABORTED_STEPS_FLAG, type AbortedStepsChoice } from '../../../model/steps/history.ts';
 import { hasFailedUndo } from '../../../model/steps/undo.ts';
 import { pluralize } from '../../../model/text/counts.ts';
 import type { TaskRejection, TaskView } from '../../../protocol/schemas/tasks.ts';
 import { ActionButton, ConfirmButton } from '../../components/action-button.tsx';
-import { RollbackChoice } from '../../components/workflows/rollback-choice.tsx';
+import { type RetryChoice, RetryChoices, useRetry } from '../../components/retry-choices.tsx';
 import { useAction, useQuery } from '../../hooks.ts';
 import type { Caller } from '../../rights.ts';
 import { write } from '../../write.ts';
@@ -13,11 +12,6 @@ import { Rejections } from './bulk-dialog.tsx';
 import { SubmitButton } from './submit-dialog.tsx';
 
 const POLL_MS = 10_000;
-
-interface RetryChoices {
-  readonly abortedSteps?: AbortedStepsChoice;
-  readonly afterRollback?: true;
-}
 
 /** The manager refuses to retry the cancelled or skipped tasks of a workflow that has succeeded. */
 function useWorkflowAllowsRun(task: TaskView): boolean {
@@ -43,13 +37,9 @@ export function TaskButtons({
   const [dependents, setDependents] = useState(0);
   const [rejected, setRejected] = useState<TaskRejection[]>([]);
 
-  /** A retry can be refused twice, so the first choice is sent again with the second. */
-  const [choices, setChoices] = useState<RetryChoices>({});
-
-  const retry = async (choice?: RetryChoices): Promise<void> => {
-    const query = choice === undefined ? {} : { ...choices, ...choice };
-    setChoices(query);
-    const response = await write('retryTask', { params: { id }, query });
+  const sendRetry = useRetry(id);
+  const retry = async (choice?: RetryChoice): Promise<void> => {
+    const response = await sendRetry(choice);
     setDependents(response.dependents?.length ?? 0);
   };
   const retryDependents = async (): Promise<void> => {
@@ -60,8 +50,6 @@ export function TaskButtons({
 
   const mayRun = useWorkflowAllowsRun(task);
   const isStuck = task.finishedAt === null && task.stuckAt > 0;
-  // The manager has refused a retry, because the user must say what happens to aborted steps.
-  const needsChoice = act.error?.message.includes(ABORTED_STEPS_FLAG) === true;
 
   const denial = describeDenial(caller, task);
   if (denial !== null)
@@ -96,20 +84,7 @@ export function TaskButtons({
           />
         )}
       </div>
-      <RollbackChoice
-        error={act.error}
-        retry={() => act.run(() => retry({ afterRollback: true }))}
-      />
-      {needsChoice && (
-        <p class="task-notice">
-          <ActionButton act={() => act.run(() => retry({ abortedSteps: 'repeat' }))}>
-            Repeat aborted steps
-          </ActionButton>{' '}
-          <ActionButton act={() => act.run(() => retry({ abortedSteps: 'keep' }))}>
-            Keep their values
-          </ActionButton>
-        </p>
-      )}
+      <RetryChoices id={id} error={act.error} retry={(choice) => act.run(() => retry(choice))} />
       {rejected.length > 0 && (
         <Rejections label="Not retried" rejected={rejected} rejectedCount={rejected.length} />
       )}

@@ -1,6 +1,8 @@
 /** The Details section of a task's page: what the task belongs to, its times and its options. */
+
 import type { ComponentChildren } from 'preact';
 import { formatOtherOptions } from '../../../model/options/task.ts';
+import { isScheduleKey } from '../../../model/schedule.ts';
 import { type Condition, handlerOf } from '../../../model/task.ts';
 import { formatPreemptor } from '../../../model/tasks/preemption.ts';
 import { pluralize } from '../../../model/text/counts.ts';
@@ -59,7 +61,10 @@ function getLinks(task: TaskView) {
     'Started by hand': task.startedBy && `by ${task.startedBy}`,
     Service: link('services', task.serviceId),
     Group: filterLink({ queue, group }, group),
-    'Unique key': unique && filterLink({ ...ofKind, queue, key: unique.key }, unique.key),
+    'Unique key':
+      unique &&
+      !isScheduleKey(unique.key, task.scheduleId) &&
+      filterLink({ ...ofKind, queue, key: unique.key }, unique.key),
     Labels: stack(
       Object.entries(labels)
         .map(([name, value]) => `${name}=${value}`)

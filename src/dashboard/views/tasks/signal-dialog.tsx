@@ -7,7 +7,7 @@ import { useMemo, useRef, useState } from 'preact/hooks';
 import type { CheckpointView } from '../../../protocol/schemas/tasks.ts';
 import { callApi, callWithRetries } from '../../api.ts';
 import { ErrorMessage } from '../../components/common.tsx';
-import { Dialog, Field, Form } from '../../components/form.tsx';
+import { CloseButton, Dialog, Field, Form } from '../../components/form.tsx';
 import { useAction } from '../../hooks.ts';
 import { createRequestId, write } from '../../write.ts';
 import { parseJson } from './draft.ts';
@@ -46,8 +46,7 @@ export function SignalDialog({
 }) {
   const { name } = wait;
   const dialog = useRef<HTMLDialogElement>(null);
-  const close = () => dialog.current?.close();
-  const act = useAction(close);
+  const act = useAction(() => dialog.current?.close());
   const [text, setText] = useState('');
 
   // Sending the same form again after a lost response must not deliver a second signal.
@@ -76,9 +75,7 @@ export function SignalDialog({
         <div class="outcome">
           <ErrorMessage error={act.error} />
           <div class="buttons">
-            <button type="button" onClick={close}>
-              Close
-            </button>
+            <CloseButton>Close</CloseButton>
             <button type="submit" class="first" aria-disabled={act.busy}>
               Send
             </button>

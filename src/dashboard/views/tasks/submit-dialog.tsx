@@ -7,7 +7,14 @@ import { formatFieldProblem } from '../../../protocol/errors.ts';
 import type { TaskRequest, TaskView } from '../../../protocol/schemas/tasks.ts';
 import { type ApiError, invalid } from '../../api.ts';
 import { TaskLink } from '../../components/common.tsx';
-import { Choice, Dialog, Field, Form } from '../../components/form.tsx';
+import {
+  Choice,
+  CloseButton,
+  Dialog,
+  Field,
+  Form,
+  useFocusOnInvalid,
+} from '../../components/form.tsx';
 import { useAction } from '../../hooks.ts';
 import { type Caller, canRunPrograms } from '../../rights.ts';
 import { linkTo, navigate } from '../../router.ts';
@@ -81,11 +88,7 @@ function useSubmission(
   const dialog = useRef<HTMLDialogElement>(null);
 
   useEffect(() => () => controller.abort(), []);
-  useEffect(() => {
-    const control = dialog.current?.querySelector<HTMLElement>('[aria-invalid=true]');
-    control?.closest('details')?.setAttribute('open', '');
-    control?.focus();
-  }, [error]);
+  useFocusOnInvalid(dialog, error);
 
   const send = async (): Promise<void> => {
     const body = { id: ownId, ...createRequest() };
@@ -192,9 +195,7 @@ function SubmitDialog({ caller, task, preset, onClose }: Props & { readonly onCl
             </p>
           )}
           <div class="buttons">
-            <button type="button" onClick={() => dialog.current?.close()}>
-              Close
-            </button>
+            <CloseButton>Close</CloseButton>
             <button type="submit" class="first" aria-disabled={isBusy}>
               {isBusy ? 'Submitting…' : 'Submit'}
             </button>

@@ -203,7 +203,9 @@ function toView(replica: Replica, status: RaftStatus, entry: ManagerEntry): Mana
 function getLag(status: RaftStatus, { id }: ManagerEntry): number | null {
   if (id === status.id) return 0;
   const progress = status.progress.find(({ server }) => server === id);
-  return progress === undefined ? null : Math.max(0, status.lastIndex - progress.match);
+  // A new leader begins with a `match` of 0, which stays until the manager has responded.
+  if (progress === undefined || progress.match === 0) return null;
+  return Math.max(0, status.lastIndex - progress.match);
 }
 
 function getRole(

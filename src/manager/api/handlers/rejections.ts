@@ -5,6 +5,7 @@ import { MAX_CHANNELS } from '../../../model/channel.ts';
 import type { Command, CommandOf, Rejection } from '../../../model/command.ts';
 import { MAX_GROUP_LIMITS } from '../../../model/options/queue.ts';
 import { MAX_PAUSED_GROUPS, MAX_QUEUES } from '../../../model/queue.ts';
+import { isScheduleKey } from '../../../model/schedule.ts';
 import { describeUnset } from '../../../model/secret.ts';
 import {
   HISTORY_LIMITS,
@@ -103,10 +104,13 @@ const REJECTIONS: {
     code,
     message: `task ${taskId} is not in a sleep named ${JSON.stringify(name)}: see what it waits for with ${shell`quorate explain ${taskId}`}`,
   }),
-  uniqueConflict: ({ code, taskId, key, holder }) => ({
-    code,
-    message: `task ${taskId} was not accepted: task ${holder} has the unique key ${JSON.stringify(key)}`,
-  }),
+  uniqueConflict({ code, taskId, key, holder }, { replica }) {
+    const scheduleId = replica.state.tasks.get(holder)?.options.scheduleId;
+    const reason = isScheduleKey(key, scheduleId)
+      ? `the runs of schedule ${scheduleId} must not overlap, and its run ${holder} has not finished. Wait for that run, or cancel it`
+      : `task ${holder} has the unique key ${JSON.stringify(key)}`;
+    return { code, message: `task ${taskId} was not accepted: ${reason}` };
+  },
   deadlineExceeded({ code, taskId, deadline }) {
     const verb = deadline === 'startDeadline' ? 'start' : 'end';
     const message = `task ${taskId} cannot ${verb} before its deadline (${deadline}): submit the task with a later deadline`;

@@ -72,14 +72,14 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   const whole = dialog.getByRole('group', { name: 'The whole queue' });
   await whole.getByLabel('Concurrency').fill('0');
   await page.keyboard.press('Enter');
-  await dialog.getByRole('alert').getByText('concurrency').waitFor();
+  await whole.getByLabel('Concurrency').and(page.locator('[aria-invalid=true]:focus')).waitFor();
   await demo.inspect(t, page, 'queue-limits');
 
   await whole.getByLabel('Concurrency').fill('7');
   await whole.getByLabel('Rate').fill('30');
   await whole.getByLabel('Per').fill('soon');
   await page.keyboard.press('Enter');
-  await dialog.getByRole('alert').getByText('rateLimit.per').waitFor();
+  await whole.getByLabel('Per').and(page.locator('[aria-invalid=true]:focus')).waitFor();
   t.same((await client.queues.get('billing')).settings, before, 'a rejected form changes nothing');
 
   await whole.getByLabel('Per').fill('5m');

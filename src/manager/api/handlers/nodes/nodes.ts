@@ -1,14 +1,17 @@
 /** The routes with which users inspect, drain and remove nodes. */
 
 import { nodeWithDates } from '../../../../cluster/queries/dates.ts';
+import { listBoundServices } from '../../../../cluster/queries/services/bound-services.ts';
+import { observeAll } from '../../../../cluster/queries/services/services.ts';
 import { nodeView } from '../../../../cluster/queries/views.ts';
 import { failedShare } from '../../../../cluster/state/nodes/failure-rates.ts';
 import type { NodeEntry } from '../../../../cluster/state/state.ts';
-import type { Command } from '../../../../model/command.ts';
+import type { Command, CommandOf } from '../../../../model/command.ts';
 import { toWallTime } from '../../../../model/dates.ts';
 import { type NodeId, nodeId as toNodeId } from '../../../../model/ids.ts';
 import { isCrashLooping, type NodeCrashes } from '../../../../model/nodes/crashes.ts';
 import type { Duration } from '../../../../model/text/durations.ts';
+import { must } from '../../../../model/util/invariant.ts';
 import type { NodeView } from '../../../../protocol/schemas/nodes.ts';
 import { listReservedCapacity } from '../../../../scheduler/capacity/reserved-capacity.ts';
 import type { Replica } from '../../../replica/replica.ts';
@@ -18,7 +21,7 @@ import { requireDuration } from '../../../tasks/options.ts';
 import { implement } from '../../api.ts';
 import { formatCursor, parseCursor } from '../cursors.ts';
 import type { HandlersOptions } from '../options.ts';
-import { COMMAND_BYTES, proposeOrThrow, requireSuccess } from '../propose.ts';
+import { COMMAND_BYTES, requireSuccess, withCaller } from '../propose.ts';
 import {
   DEFAULT_PAGE_SIZE,
   requireLeadership,
@@ -62,23 +65,16 @@ export function nodeHandlers({ replica, clock }: HandlersOptions) {
     };
   };
 
+  /** The commands share a batch, so no task is assigned between them. */
   const setDraining = async (
-    id: string,
-    draining: boolean,
+    commands: readonly CommandOf<'setDraining'>[],
     caller: Caller | null,
-    deadline?: Duration,
   ): Promise<NodeView> => {
-    await proposeOrThrow(
-      replica,
-      {
-        type: 'setDraining',
-        nodeId: toNodeId(id),
-        draining,
-        ...(deadline !== undefined && { deadlineMs: requireDuration('deadline', deadline) }),
-      },
-      caller,
-    );
-    return toView(requireNode(replica, id));
+    const withCallers = commands.map((command) => withCaller(command, caller));
+    const outcomes = await replica.propose(withCallers, commands.length * COMMAND_BYTES);
+    const command = must(commands.at(-1), 'there is a command');
+    requireSuccess(outcomes.at(-1), { replica, command, caller });
+    return toView(requireNode(replica, command.nodeId));
   };
 
   return implement({
@@ -113,17 +109,22 @@ export function nodeHandlers({ replica, clock }: HandlersOptions) {
         at: toWallTime(replica.state.clockSegments, failure.at),
       }));
       const quarantine = findQuarantine(replica, node);
+      const boundServices = node.state === 'ready' ? [] : describeBoundServices(replica, node);
       return {
         ...toView(node),
         ...(lastFailures && { lastFailures }),
         ...(quarantine && { quarantine }),
+        ...(boundServices.length > 0 && { boundServices }),
         runTimes: compareRunTimes(node).slice(0, MAX_LISTED_RUN_TIMES),
       };
     },
 
-    drainNode: ({ params, query }, { caller }) =>
-      setDraining(params.id, true, caller, query.deadline),
-    undrainNode: ({ params }, { caller }) => setDraining(params.id, false, caller),
+    drainNode: ({ params, query: { deadline, postpone } }, { caller }) => {
+      const drain = toDrain(params.id, deadline);
+      // An undrain drops the earlier deadline.
+      return setDraining(postpone === true ? [toUndrain(params.id), drain] : [drain], caller);
+    },
+    undrainNode: ({ params }, { caller }) => setDraining([toUndrain(params.id)], caller),
 
     removeNode: async ({ params }, { caller }) => {
       const nodeId = toNodeId(params.id);
@@ -136,6 +137,29 @@ export function nodeHandlers({ replica, clock }: HandlersOptions) {
     },
   });
 }
+
+const toUndrain = (id: string): CommandOf<'setDraining'> => ({
+  type: 'setDraining',
+  nodeId: toNodeId(id),
+  draining: false,
+});
+
+const toDrain = (id: string, deadline: Duration | undefined): CommandOf<'setDraining'> => ({
+  type: 'setDraining',
+  nodeId: toNodeId(id),
+  draining: true,
+  ...(deadline !== undefined && { deadlineMs: requireDuration('deadline', deadline) }),
+});
+
+const describeBoundServices = ({ state }: Replica, node: NodeEntry) =>
+  listBoundServices(state, new Set([node.id])).map(({ service: { id }, data }) => ({
+    id,
+    data,
+    isRunning: observeAll(state, id).some(
+      ({ state: phase, nodeId }) =>
+        nodeId === node.id && ['starting', 'healthy', 'unhealthy'].includes(phase),
+    ),
+  }));
 
 const describeCrashes = (replica: Replica, crashes: NodeCrashes) => ({
   count: crashes.count,

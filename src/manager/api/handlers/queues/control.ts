@@ -3,28 +3,9 @@
  * that pause, resume and update, and these checks refuse the requests that still need `operate`.
  */
 
-import { allows } from '../../../../model/access/permissions.ts';
-import type { QueueSettings } from '../../../../model/queue.ts';
+import { allows, mayChangeQueueSetting } from '../../../../model/access/permissions.ts';
 import { fieldError, QuorateError } from '../../../../protocol/errors.ts';
 import type { Caller } from '../../../shared/roles.ts';
-
-/**
- * A limit only holds the queue's own tasks back. The other settings can delete tasks, change how
- * they run, or take slots from other teams.
- */
-const IS_LIMIT: Record<keyof QueueSettings, boolean> = {
-  concurrency: true,
-  rateLimit: true,
-  limitedBy: true,
-  perGroup: true,
-  groupLimits: true,
-  maxPending: true,
-  weight: false,
-  ordered: false,
-  haltOnFailure: false,
-  retention: false,
-  defaults: false,
-};
 
 const hasOnlyGrant = (caller: Caller | null): caller is Caller =>
   caller !== null && !allows(caller.role, 'operate');
@@ -32,7 +13,7 @@ const hasOnlyGrant = (caller: Caller | null): caller is Caller =>
 export function requireRightToSettings(caller: Caller | null, changes: object): void {
   if (!hasOnlyGrant(caller)) return;
 
-  const other = Object.keys(changes).find((name) => !IS_LIMIT[name as keyof QueueSettings]);
+  const other = Object.keys(changes).find((name) => !mayChangeQueueSetting(caller, name));
   if (other === undefined) return;
   const reason = `${caller.name} may change only the limits of a queue, and this setting needs the role operate: leave it out, or ask for another token`;
   throw fieldError([other], reason, '', 'permissionDenied');

@@ -10,7 +10,12 @@ import { type ScheduleId, scheduleId, type TaskId } from '../../../../model/ids.
 import type { Values } from '../../../../model/options/option.ts';
 import { SCHEDULE_ROWS } from '../../../../model/options/schedule.ts';
 import { TIME_ADVICE } from '../../../../model/options/types.ts';
-import { type ScheduleSpec, type Trigger, toTriggerTime } from '../../../../model/schedule.ts';
+import {
+  type ScheduleSpec,
+  type Trigger,
+  toScheduleKey,
+  toTriggerTime,
+} from '../../../../model/schedule.ts';
 import { type FullSpec, TIME_OPTION_NAMES } from '../../../../model/task.ts';
 import { findCarriedArchive } from '../../../../model/tasks/archive.ts';
 import {
@@ -220,6 +225,6 @@ function withScheduleOptions<Request extends RunOptions>(
     );
   return {
     ...request,
-    unique: { key: `schedule:${id}`, onConflict: overlap === 'skip' ? 'reject' : 'replace' },
+    unique: { key: toScheduleKey(id), onConflict: overlap === 'skip' ? 'reject' : 'replace' },
   };
 }

@@ -12,6 +12,7 @@ import { findParent } from '../../../../cluster/queries/steps/parents.ts';
 import { findTask, type TaskSnapshot, taskView } from '../../../../cluster/queries/views.ts';
 import { scopedKey } from '../../../../cluster/state/tasks/unique-keys.ts';
 import { type TaskId, taskId } from '../../../../model/ids.ts';
+import { isScheduleKey } from '../../../../model/schedule.ts';
 import { listSecretIds } from '../../../../model/secret.ts';
 import { MANAGERS_VARIABLE } from '../../../../model/services/managers-variable.ts';
 import { getUndoState, hasUndoBegun } from '../../../../model/steps/undo.ts';
@@ -209,9 +210,12 @@ function requireReady({ state, finished: lookup }: Replica, task: Task): void {
   // The submit checks this too, but only for a copy that has the key, which one with a `ttl` has not.
   const holder =
     own.unique && state.uniqueKeys.getHolder(scopedKey(task, own.unique.key), state.nowMs);
-  if (holder !== null && holder.retained === null)
-    throw new QuorateError(
-      'uniqueConflict',
-      `task ${id} cannot be rerun now, because the unfinished task ${holder.taskId} has its unique key: wait for that task, or cancel it`,
-    );
+  if (holder === null || holder.retained !== null) return;
+  const relation = isScheduleKey(own.unique?.key, task.options.scheduleId)
+    ? 'is a run of the same schedule'
+    : 'has its unique key';
+  throw new QuorateError(
+    'uniqueConflict',
+    `task ${id} cannot be rerun now, because the unfinished task ${holder.taskId} ${relation}: wait for that task, or cancel it`,
+  );
 }

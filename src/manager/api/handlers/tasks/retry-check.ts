@@ -43,6 +43,7 @@ import { findTaskOrRemains, type Reader } from '../../../../cluster/queries/work
 import { canSee, scopeOf } from '../../../../model/access/scope.ts';
 import type { CommandOf, Rejection } from '../../../../model/command.ts';
 import type { TaskId } from '../../../../model/ids.ts';
+import { isScheduleKey } from '../../../../model/schedule.ts';
 import { hasUndoBegun } from '../../../../model/steps/undo.ts';
 import type { Task } from '../../../../model/task.ts';
 import { shell } from '../../../../model/text/shell.ts';
@@ -290,7 +291,10 @@ export class RetryCheck {
 
     const newer = isVisible ? `the newer task ${newerId}` : 'a newer task';
     const above = outdated.id === id ? '' : ' as a workflow or parent above it';
-    const reason = `${newer} has the same unique key${above}`;
+    const relation = isScheduleKey(key, outdated.options.scheduleId)
+      ? 'belongs to the same schedule'
+      : 'has the same unique key';
+    const reason = `${newer} ${relation}${above}`;
     if (outdated.options.scheduleId !== '') return leaveOut(id, reason);
 
     const standsAlone =

@@ -64,7 +64,7 @@ t.test('services that need attention are listed worst first', async (t) => {
       service('long-ago', 2, endedRollout('rolledBack', -3_600_000)),
       service('back', 2, endedRollout('rolledBack', -1000)),
       service('full', 2, { state: 'updating', blocked: 'no room' }),
-      service('short', 1),
+      service('short', 1, endedRollout('rolledBack', -1000)),
       service('restarted', 2, { state: 'degraded' }),
       service('broken', 0, endedRollout('failed', -3_600_000)),
     ),

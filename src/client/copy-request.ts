@@ -66,8 +66,8 @@ function copyPart(part: unknown, name: string, isInText: boolean, parents: objec
     if (types.isDate(part)) return new Date(+part);
     return isText ? toJson(part, name) : replaceValue(part, name);
   }
-  if (!Array.isArray(part) && part.constructor !== Object && types.isBoxedPrimitive(part))
-    return part;
+  const isLiteral = Array.isArray(part) || part.constructor === Object;
+  if (!isLiteral && (types.isBoxedPrimitive(part) || JSON.isRawJSON(part))) return part;
 
   const copy = (Array.isArray(part) ? [...part] : { ...part }) as Fields;
   parents.push(part);

@@ -72,46 +72,53 @@ function copyPart(part: unknown, copies: Map<object, object>, depth: number): un
     for (const [key, item] of part) Map.prototype.set.call(copy, key, copyChild(item));
   else if (types.isSet(part))
     for (const item of part) Set.prototype.add.call(copy, copyChild(item));
-  else if (Array.isArray(part))
-    part.forEach((item, index) => Reflect.set(copy, index, copyChild(item)));
-  else if (getTag(part) === 'Object') copyFields(part as Fields, copy as Fields, copyChild);
+
+  // A subclass of a built-in class has fields too, such as the time zone of a date.
+  if (prototype === Array.prototype)
+    (part as unknown[]).forEach((item, index) => Reflect.set(copy, index, copyChild(item)));
+  else if (!types.isTypedArray(part)) copyFields(part as Fields, copy as Fields, copyChild);
   return copy;
 }
 
 /** Returns an object of the same built-in kind, without children, or null if it cannot be copied. */
 function createShell(part: object): object | null {
-  if (Array.isArray(part)) return new Array(part.length);
-  if (!isInstance(part)) return getTag(part) === 'Object' ? {} : null;
-  if (findLostPrivateField(part) !== undefined && !isUrl(part)) return null;
+  // Raw JSON cannot change, and its copy would be an ordinary object with the field `rawJSON`.
+  if (JSON.isRawJSON(part)) return null;
+  if (!isInstance(part) && !Array.isArray(part)) return getTag(part) === 'Object' ? {} : null;
+  if (part.constructor === URL) return new URL(part as URL);
+  if (part.constructor === URLSearchParams) return new URLSearchParams(part as URLSearchParams);
+  if (findLostPrivateField(part) !== undefined) return null;
 
+  const shell = createEmptyInstance(part);
+  return shell !== null && usesPrivateMembers(part) ? delegateMethods(shell, part) : shell;
+}
+
+function createEmptyInstance(part: object): object | null {
+  if (Array.isArray(part)) return new Array(part.length);
   // Buffer's own `slice` would share the memory.
   if (types.isTypedArray(part)) return Uint8Array.prototype.slice.call(part);
   if (types.isDate(part) || types.isArrayBuffer(part)) return structuredClone(part);
   if (types.isMap(part)) return new Map();
   if (types.isSet(part)) return new Set();
-  if (part instanceof URL) return new URL(part);
-  if (part instanceof URLSearchParams) return new URLSearchParams(part);
 
   // An instance without any field keeps its state elsewhere, such as in a WeakMap.
   const isData = getTag(part) === 'Object' && Reflect.ownKeys(part).length > 0;
-  if (!isData || part instanceof EventEmitter) return null;
-  return usesPrivateMembers(part) ? createDelegate(part) : {};
+  return isData && !(part instanceof EventEmitter) ? {} : null;
 }
 
 /**
  * Only the original can run a method that calls a private method, so the copy passes its calls on.
  * With a getter or `toJSON`, the instance is no valid input, and its fields need no copy.
  */
-function createDelegate(part: object): object | null {
+function delegateMethods(shell: object, part: object): object | null {
   if (hasToJson(part) || findLostGetter(part) !== undefined) return null;
 
-  const delegate = {};
   for (const name of listClassMembers(part, 'all')) {
     const method: unknown = Reflect.get(part, name);
     if (typeof method === 'function' && name !== 'constructor')
-      defineHidden(delegate, name, method.bind(part));
+      defineHidden(shell, name, method.bind(part));
   }
-  return delegate;
+  return shell;
 }
 
 /** Also matches the helpers into which TypeScript, esbuild and Babel compile private members. */
@@ -126,9 +133,6 @@ const usesPrivateMembers = (part: object): boolean =>
         PRIVATE_MEMBER.test(Function.prototype.toString.call(ownClass)),
     ),
   );
-
-const isUrl = (part: object): boolean =>
-  part.constructor === URL || part.constructor === URLSearchParams;
 
 /** A getter that JSON would read is read now. Other properties keep their kind. */
 function copyFields(source: Fields, copy: Fields, copyChild: (child: unknown) => unknown): void {

@@ -3,6 +3,7 @@
  * read after the call has returned, so no test needs to know which field could be read late.
  */
 import { Readable } from 'node:stream';
+import { copyRequest } from '../../../src/client/copy-request.ts';
 import { copyValue } from '../../../src/client/copy-value.ts';
 import {
   type ClientMiddleware,
@@ -385,6 +386,44 @@ t.test('an instance with a private method is copied, and its methods still work'
 
   t.ok(copy instanceof Mail);
   t.same([JSON.stringify(copy), copy.getSender()], ['{"to":"ann"}', 'us']);
+});
+
+t.test('raw JSON stays raw in a copy', async (t) => {
+  const value = { price: JSON.rawJSON('1.10') };
+  t.equal(JSON.stringify(copyValue(value)), '{"price":1.10}');
+  t.equal(JSON.stringify(copyRequest(value)), '{"price":1.10}');
+});
+
+t.test('the copy of a subclass of a built-in class has its fields and methods', async (t) => {
+  class ZonedDate extends Date {
+    readonly zone = { name: 'Asia/Tokyo' };
+  }
+  class Rows extends Array<number> {
+    readonly command = 'SELECT';
+  }
+  class Tally extends Map<string, number> {
+    #sum(): number {
+      return this.values().reduce((sum, count) => sum + count, 0);
+    }
+    getTotal(): number {
+      return this.#sum();
+    }
+  }
+  class Page extends Array<number> {
+    readonly #number = 3;
+    getNumber(): number {
+      return this.#number;
+    }
+  }
+  const value = { at: new ZonedDate(5), rows: Rows.of(1), tally: new Tally([['a', 2]]) };
+  const copy = copyValue(value);
+  value.at.zone.name = 'UTC';
+  value.rows.push(2);
+
+  t.same([+copy.at, copy.at.zone.name], [5, 'Asia/Tokyo']);
+  t.same([[...copy.rows], Reflect.get(copy.rows, 'command')], [[1], 'SELECT']);
+  t.equal(copy.tally.getTotal(), 2);
+  t.equal(copyValue(new Page()).getNumber(), 3);
 });
 
 t.test('a copy has its own containers, and shares what cannot be copied', async (t) => {

@@ -16,7 +16,14 @@ const HANDLERS = `
   const incr = () => new Promise((_, reject) => replies.push(() => reject(new Error('WRONGTYPE'))));
   const never = () => new Promise(() => {});
 
+  let failLateCall;
+
   export default {
+    forgetLate: () => void new Promise((_, reject) => (failLateCall = reject)),
+    innocent: () =>
+      new Promise((resolve) =>
+        replies.push(() => failLateCall(new Error('WRONGTYPE')), () => resolve('done')),
+      ),
     forget: () => void incr(),
     rejectOwn: () => (Promise.reject(new Error('own')), never()),
     breakClient: () => (replies.push(() => { throw new Error('broken client'); }), never()),
@@ -36,6 +43,21 @@ t.test('quorate worker logs the rejection, and lives', async (t) => {
 
   await client.submit('breakClient', null);
   t.match(await waitForExit('an uncaught exception', worker), { code: 1, stderr: /broken client/ });
+});
+
+t.test('in a thread, the rejection does not fail the next task', async (t) => {
+  const cluster = await InProcessCluster.open(t, 1);
+  const managers = [cluster.addressOf(1)];
+  const client = cluster.closing(new QuorateClient({ managers }));
+  const file = join(temporary(t), 'handlers.mjs');
+  writeFileSync(file, HANDLERS);
+  const args = ['worker', '--allow', 'handlers', '--handlers', file, '--threads', '1'];
+  const worker = startCli(t, args, { managers });
+
+  await client.run('forgetLate', null);
+  t.equal(await client.run('innocent', null, { maxAttempts: 1 }), 'done');
+  await waitFor('the log', () => /WRONGTYPE.*missing await/.test(worker.stderr()), worker.stderr);
+  await t.rejects(client.run('rejectOwn', null, { maxAttempts: 1 }), { message: /own/ });
 });
 
 t.test('in an application, Node.js decides', async (t) => {

@@ -104,7 +104,11 @@ function onUncaught(error: unknown, origin: NodeJS.UncaughtExceptionOrigin): voi
   if (hasApplicationListener) return;
   if (origin !== 'unhandledRejection' || ownerless.logger === null) crash(error);
 
-  ownerless.logger.log(
+  logOwnerlessRejection(ownerless.logger, error);
+}
+
+export function logOwnerlessRejection(logger: Logger, error: unknown): void {
+  logger.log(
     'error',
     'a promise was rejected outside of every task, and nothing has handled it, so no task fails: look for a missing await in the handlers',
     { error: formatErrorChain(describeThrown(error)) },

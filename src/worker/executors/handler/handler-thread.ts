@@ -13,6 +13,7 @@ import { AttemptOutput } from '../output.ts';
 import { refuseBatchesInThreads } from './batches/slots.ts';
 import { getCurrentOwner } from './current-attempt.ts';
 import { describeHandlers } from './describe.ts';
+import { logOwnerlessRejection } from './faults.ts';
 import { createHandlerExecutor } from './handler.ts';
 import { KeptRuns } from './kept-runs.ts';
 import { loadHandlers } from './load-handlers.ts';
@@ -177,9 +178,11 @@ function startAttempt(
 }
 
 function reportFaults(): void {
-  process.on('uncaughtException', (error) => {
+  process.on('uncaughtException', (error, origin) => {
     const attempt = getCurrentOwner();
     if (attempt !== null) attempt.onUncaughtError(error);
+    // The promise may be from an earlier task, which has forgotten to await a shared client.
+    else if (origin === 'unhandledRejection') logOwnerlessRejection(logger, error);
     // Node.js lost track of the async context, but only one attempt runs here.
     else emit({ type: 'broken', ...describeThrown(error), epoch: assignment?.epoch ?? null });
   });

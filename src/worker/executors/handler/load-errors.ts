@@ -37,7 +37,8 @@ export function explainLoadError(error: unknown, module: URL): string {
     '',
   );
   const place = error instanceof SyntaxError ? findPlace(error) : null;
-  const text = place === null ? reason : `${place.file}:${place.line}: ${reason}`;
+  const shown = place ?? findThrower(error);
+  const text = shown === null ? reason : `${shown.file}:${shown.line}: ${reason}`;
 
   const failure = { ...error, message: reason };
   const hint = findHint(failure, module) ?? (usesTsx() ? null : findTypeScriptHint(failure, place));
@@ -52,9 +53,23 @@ function findPlace(error: SyntaxError): Place | null {
   if (match === null) return null;
 
   const [, location = '', line, source = '', indent = ''] = match;
-  const file = location.startsWith('file:') ? fileURLToPath(location) : location;
-  return { file, line: Number(line), rest: source.slice(indent.length) };
+  return { file: toPath(location), line: Number(line), rest: source.slice(indent.length) };
 }
+
+/** The first frame of a stack, after those of built-in functions such as `JSON.parse`. */
+const FIRST_FRAME =
+  /^(?:(?! {4}at ).*\n| {4}at .*<anonymous>\)\n)* {4}at (?:.* \()?((?:file:|\/|[A-Z]:\\).*):(\d+):\d+/;
+
+/** The line of a module that the language has refused while it ran, as one that reads `__dirname`. */
+function findThrower(error: Error): Omit<Place, 'rest'> | null {
+  if (!(error instanceof ReferenceError || error instanceof SyntaxError)) return null;
+
+  const [, location, line] = FIRST_FRAME.exec(error.stack ?? '') ?? [];
+  return location === undefined ? null : { file: toPath(location), line: Number(line) };
+}
+
+const toPath = (location: string): string =>
+  location.startsWith('file:') ? fileURLToPath(location) : location;
 
 /**
  * For an ES module, Node.js hides the excerpt until the error ends the process. But node:vm adds it
@@ -102,7 +117,7 @@ function findTypeScriptHint(error: LoadError, place: Place | null): string | nul
 
 function adviseOnSyntax({ code, message }: LoadError, { rest }: Place): string | null {
   if (code === 'ERR_INVALID_TYPESCRIPT_SYNTAX') return null;
-  if (rest.startsWith('@')) return `Node.js cannot run decorators: ${USE_TSX}`;
+  if (/^(export\s+(default\s+)?)?@/.test(rest)) return `Node.js cannot run decorators: ${USE_TSX}`;
   if (/does not provide an export named|^Named export .* not found/.test(message))
     return `If that is a type, write \`import type\` or \`export type\`, or ${USE_TSX}`;
   if (/^Unexpected token 'export'|^Cannot use import statement/.test(message))

@@ -63,12 +63,15 @@ t.test('a syntax error has its place, and tsx is named only if it helps', async 
   await check('type.ts', "\nimport { Id } from './util.ts';", /\/type\.ts:2: .*import type/, true);
   await check('enum.ts', '\nenum Size { S }', /\/enum\.ts:2: TypeScript enum/, true);
   await check('class.ts', 'class A {\r\n\t@log run() {}\r\n}', /\/class\.ts:2: .*decorators/, true);
+  await check('export.ts', 'export @log class A {}', /\/export\.ts:1: .*decorators/, true);
   await check('field.ts', 'class A {\n  constructor(private a) {}\n}', /\/field\.ts:2: /, true);
 
   await check('typo.ts', '\nconst a = ;', /\/typo\.ts:2: /, false);
   await check('twice.ts', 'let a;\nlet a;', /\/twice\.ts:2: Identifier/, false);
   await check('nested.ts', "import './broken.js';", /: \.\/broken\.js:3: Unexpected/, false);
   await check('old.cjs', '\nconst a = ;', /\/old\.cjs:2: Unexpected/, false);
+  await check('dir.ts', '\nconsole.log(__dirname);', /\/dir\.ts:2: __dirname/, false);
+  await check('json.ts', "\nJSON.parse('{');", /\/json\.ts:2: Expected/, false);
   await check('missing.ts', "import './nowhere.js';", /missing\.ts$/, false);
   await check('package.ts', "import 'another-package';", /package\.ts$/, false);
 

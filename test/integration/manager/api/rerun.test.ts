@@ -305,6 +305,20 @@ t.test('a scheduled program and its copy get the due time', async (t) => {
   t.same(getVariables(cluster, 'copy'), { QUORATE_SCHEDULED_AT: due });
 });
 
+t.test('the command that repeats an element of a scheduled array keeps the due time', async (t) => {
+  const { cluster, succeed, rerun } = await open();
+  const at = Math.ceil(cluster.state.nowMs / 1000) * 1000 + 2000;
+  const task = { run: program('report'), array: { from: 1, to: 1 } };
+  await cluster.call('upsertSchedule', { body: { id: 's', at, task } });
+  await cluster.elapse(4000);
+
+  const due = new Date(at).toISOString().replace('.000', '');
+  await succeed(`s:${due}:1`);
+  await t.rejects(rerun(`s:${due}:1`, 'copy'), {
+    message: new RegExp(`--header '?quorate-scheduled-at=${due}`),
+  });
+});
+
 t.test('a program that is retried without its dependency cannot read any results', async (t) => {
   const { cluster, submit, succeed, cancel } = await open();
   await submit('first');

@@ -7,6 +7,7 @@ import { REQUEST_ROWS } from '../../../../model/options/task.ts';
 import { defaultQueue } from '../../../../model/queue.ts';
 import type { Run, Task } from '../../../../model/task.ts';
 import { hasSentFolder, hasSentStdin } from '../../../../model/tasks/archive.ts';
+import { DUE_TIME_HEADER, findDueTime } from '../../../../model/tasks/due-time.ts';
 import { shell } from '../../../../model/text/shell.ts';
 import { getArrayIndex, workflowOf } from '../../../../model/workflow.ts';
 import { fillRun, getCombination } from '../../../../model/workflow-parameters.ts';
@@ -35,7 +36,8 @@ export function adviseResubmit(element: Element): string {
   const run = view.run as Run;
   const words = run.type === 'handler' ? listHandlerWords(element, run) : listWords(element, run);
   const queue = view.queue === defaultQueue(run) ? [] : ['--queue', view.queue];
-  const command = words && shell`quorate submit ${[...queue, ...words]}`;
+  const command =
+    words && shell`quorate submit ${[...queue, ...listDueTimeWords(element), ...words]}`;
   if (command === null || command.length > MAX_COMMAND_CHARS)
     return 'submit an array with only this input';
 
@@ -47,6 +49,13 @@ export function adviseResubmit(element: Element): string {
   const note = lacking.length === 0 ? '' : `, and add flags for its options ${lacking.join(', ')}`;
   const files = 'archiveSha256' in run ? ' with the files and the stdin that you sent' : '';
   return `submit it as an array of one element${files}${note}: ${command}`;
+}
+
+/** The element of a scheduled run gets its due time from the id of that run. */
+function listDueTimeWords({ array, workflow }: Element): string[] {
+  const { id, options } = workflow ?? array;
+  const dueTime = findDueTime(id, options.scheduleId);
+  return dueTime === null ? [] : ['--header', `${DUE_TIME_HEADER}=${dueTime}`];
 }
 
 function listHandlerWords(

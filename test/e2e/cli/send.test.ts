@@ -61,8 +61,8 @@ t.test('programs', async (t) => {
     stdout: '1\n2\n',
     stderr: '',
   });
-  const eachLine = `printf 'a b\\r\\n\\nc' | quorate run --each-line - -- printenv QUORATE_ARRAY_INPUT`;
-  t.match(await sh(`${eachLine} | grep -o '[abc ]*$' | sort`), { stdout: /^ *a b\n *c\n$/ });
+  const eachLine = `printf 'a b\\r\\n\\nb\\rc' | quorate run --each-line - -- printenv QUORATE_ARRAY_INPUT`;
+  t.match(await sh(`${eachLine} | grep -o '[abc ]*$' | sort`), { stdout: /^ *a b\n *b\n *c\n$/ });
 
   await t.test('files', async (t) => {
     writeFileSync(

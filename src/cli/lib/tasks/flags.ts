@@ -154,7 +154,7 @@ function readInputLines(path: string): string[] {
     throw new UsageError(`--each-line ${path}: ${(error as Error).message}`);
   }
 
-  const lines = text.split(/\r?\n/).filter((line) => line.trim() !== '');
+  const lines = text.split(/[\r\n]/).filter((line) => line.trim() !== '');
   if (lines.length === 0) throw new UsageError(`--each-line ${path}: it has no lines`);
   return lines;
 }

@@ -294,10 +294,11 @@ export class TaskCalls<Name extends string, Work extends AnyWork> {
    * filesUnavailable (the node is down), filesGone.
    * @beta This is a preview, which is less proven than the rest of Quorate.
    */
-  async *readFiles(
-    id: string,
-    options: FilesOptions = {},
-  ): AsyncGenerator<Buffer, void, undefined> {
+  readFiles(id: string, options: FilesOptions = {}): AsyncGenerator<Buffer, void, undefined> {
+    return this.#readFiles(id, copyValue(options));
+  }
+
+  async *#readFiles(id: string, options: FilesOptions): AsyncGenerator<Buffer, void, undefined> {
     checkOptions('readFiles', options, { signal: true });
     const { signal } = options;
 
@@ -320,8 +321,9 @@ export class TaskCalls<Name extends string, Work extends AnyWork> {
    */
   async saveFiles(id: string, directory: string, options: FilesOptions = {}): Promise<string[]> {
     checkOptions('saveFiles', options, { signal: true });
+    const archive = this.readFiles(id, options);
     const { saveArchive } = await import('./tasks/files.ts');
-    return saveArchive(id, this.readFiles(id, options), directory);
+    return saveArchive(id, archive, directory);
   }
 
   /**

@@ -14,6 +14,7 @@ import {
 import { listClassMembers } from '../../../src/model/util/class-members.ts';
 import { problem } from '../../../src/protocol/errors.ts';
 import { createTestCluster } from '../../../src/testing/index.ts';
+import { temporary } from '../../support/e2e/cluster.ts';
 import t from '../../support/exact-tap.ts';
 
 /** Calls `call` with watched arguments. `lateReads` gets the path of each read after its return. */
@@ -70,6 +71,8 @@ const CALLS: Record<string, readonly unknown[]> = {
   getErrorGroups: [FILTER, { maxTasks: 5 }],
   logs: ['a', { last: 1 }],
   stream: ['a', { follow: false }],
+  readFiles: ['a', {}],
+  saveFiles: ['a', temporary(t), {}],
   events: [{ types: ['taskFinished'], follow: false }],
   listAuditEvents: [FILTER],
   cancel: ['a', { reason: 'r' }],
@@ -170,7 +173,7 @@ function createClient(options: Partial<QuorateClientOptions> = {}): QuorateClien
       const cluster = { id: 'c', timeline: 1 };
       return { kind: 'ok', response: { leader, term: 1, cluster, retryWindowMs: 60_000 } };
     }
-    if (['pollWaits', 'continueExec', 'getLog', 'getStream', 'listEvents'].includes(name))
+    if (/^(pollWaits|continueExec|getLog|getFiles|getStream|listEvents)$/.test(name))
       return { kind: 'rejected', problem: problem('routeNotFound', name) };
 
     // Every list has two pages.

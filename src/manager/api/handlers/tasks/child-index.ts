@@ -23,6 +23,8 @@ const PACKS_PER_SLICE = 16;
 const OR_OLDER = -1;
 /** The id of a child, or of a member below that child, begins with `WORKFLOW:INDEX`. */
 const CHILD_ID = /^([^:]+):(\d+)(:|$)/;
+/** Managers give the workflows of children a UUID of version 7. So `order:17` is nobody's child. */
+const GENERATED_ID = /^[\da-f]{8}-[\da-f]{4}-7[\da-f]{3}-[\da-f]{4}-[\da-f]{12}$/;
 
 function findWorkflowId(childId: TaskId): TaskId | null {
   const [, workflowId] = CHILD_ID.exec(childId) ?? [];
@@ -110,11 +112,14 @@ export class ChildIndex {
       id = isOlder ? null : findWorkflowId(this.#owners.get(id) as TaskId);
     }
 
-    // A workflow that exists and has no owner is an ordinary workflow, and so the top of its family.
-    const isUntraced =
-      id !== null && (known.get(id) ?? findTaskOrRemains(createReader(this.#replica), id) === null);
+    const isUntraced = id !== null && (known.get(id) ?? this.#mayBeLostLink(id));
     for (const each of line) known.set(each, isUntraced);
     return isUntraced;
+  }
+
+  /** A workflow that exists and has no owner is an ordinary workflow, and so the top of its family. */
+  #mayBeLostLink(id: TaskId): boolean {
+    return GENERATED_ID.test(id) && findTaskOrRemains(createReader(this.#replica), id) === null;
   }
 
   /** Adds a newer pack, or else an older one. The newest pack is added again when it has grown. */

@@ -295,13 +295,32 @@ for (const goneId of ['kids:0', 'kids'])
       );
   });
 
-t.test('a delete names an old child that it cannot trace', async (t) => {
-  const { call, remove, listExisting } = await openWithGap(['kids'], DURING_UPGRADE);
-  await t.rejects(remove(), { code: 'descendantsUnknown', message: /quorate delete kids:0$/ });
-  t.same(listExisting(), FAMILY.slice(2));
+/** An id such as a manager gives to a workflow of children. */
+const flowId = (index: number): string =>
+  `01a2fb4a-84ec-70e5-8b50-${String(index).padStart(12, '0')}`;
 
-  await call('deleteTask', { params: { id: 'kids:0' } });
-  t.same(listExisting(), []);
+t.test('a delete names an old child that it cannot trace', async (t) => {
+  const { sim, call, append, report, find, getStatus } = await openStory(DURING_UPGRADE);
+  const [child, grandchild] = [`${flowId(0)}:0`, `${flowId(1)}:0`];
+  const family = ['parent', child, flowId(1), grandchild];
+  await call('submitTask', { body: { id: 'parent', run } });
+  await append('parent', children('parent', flowId(0)));
+  await append(child, children(child, flowId(1)));
+  for (const id of [grandchild, child]) await report(id, 'succeeded');
+  await report('parent', 'failed');
+  await call('retryTask', { params: { id: 'parent' }, query: { checkpoints: 'drop' } });
+  await report('parent', 'succeeded');
+
+  const seqs = [getStatus(flowId(0)).finishedSeq];
+  await sim.wait(sim.leader.replica.propose([{ type: 'purge', upTo: 0, seqs }], 0));
+  await t.rejects(call('deleteTask', { params: { id: 'parent' } }), {
+    code: 'descendantsUnknown',
+    message: new RegExp(`quorate delete ${child}$`),
+  });
+  t.same(family.filter(find), family.slice(1));
+
+  await call('deleteTask', { params: { id: child } });
+  t.same(family.filter(find), []);
 });
 
 t.test(
@@ -312,10 +331,10 @@ t.test(
         { managers: 1 },
         { slots: 16 },
       );
-      const line = ['root', ...times(depth, (index) => `w${index}:0`)];
+      const line = ['root', ...times(depth, (index) => `${flowId(index)}:0`)];
       await call('submitTask', { body: { id: 'root', run } });
       for (let index = 0; index < depth; index++)
-        await append(line[index] as string, children(line[index] as string, `w${index}`));
+        await append(line[index] as string, children(line[index] as string, flowId(index)));
       for (const id of line.toReversed()) await report(id, 'succeeded');
 
       // Everything between the root and the deepest child expires.
@@ -325,18 +344,22 @@ t.test(
 
       const deleted = call('deleteTask', { params: { id: 'root' } });
       if (depth === 9) t.match([await deleted, find(deepest)], [{ descendants: 1 }, null]);
-      else await t.rejects(deleted, { code: 'descendantsUnknown', message: /delete w9:0$/ });
+      else
+        await t.rejects(deleted, {
+          code: 'descendantsUnknown',
+          message: new RegExp(`delete ${deepest}$`),
+        });
     }
   },
 );
 
 t.test('the delete of a deep child does not suspect the children of its sibling', async (t) => {
   const { sim, call, append, report, find, getStatus } = await openStory({}, { slots: 16 });
-  const line = ['root', ...times(9, (index) => `w${index}:0`)];
+  const line = ['root', ...times(9, (index) => `${flowId(index)}:0`)];
   await call('submitTask', { body: { id: 'root', run } });
   for (const [index, id] of line.slice(0, -1).entries())
-    await append(id, children(id, `w${index}`));
-  await append('w8:0', startChildren('w8:0', 'last', job(':0'), job(':1')));
+    await append(id, children(id, flowId(index)));
+  await append(`${flowId(8)}:0`, startChildren(`${flowId(8)}:0`, 'last', job(':0'), job(':1')));
   for (const index of [0, 1]) await append(`last:${index}`, children(`last:${index}`, `k${index}`));
   for (const id of ['k0:0', 'k1:0', 'last:0', 'last:1', ...line.toReversed()])
     await report(id, 'succeeded');
@@ -349,3 +372,26 @@ t.test('the delete of a deep child does not suspect the children of its sibling'
   t.match(await call('deleteTask', { params: { id: 'last:0' } }), { descendants: 1 });
   t.ok(find('k1:0'));
 });
+
+for (const depth of [1, 9])
+  t.test(`a stranger with an id like that of a child is no stray (depth ${depth})`, async (t) => {
+    const { sim, call, append, report, find } = await openStory(DURING_UPGRADE, { slots: 16 });
+    await call('finishUpgrade', { body: {} });
+    await sim.until(() => sim.leader.replica.state.removals.incompleteUntil > 0, 'the upgrade');
+
+    const line = ['order:17', ...times(depth, (index) => `${flowId(index)}:0`)];
+    for (const id of ['root', 'order:17']) await call('submitTask', { body: { id, run } });
+    for (const [index, id] of line.slice(0, -1).entries())
+      await append(id, children(id, flowId(index)));
+    for (const id of line.toReversed()) await report(id, 'succeeded');
+
+    // A fresh retry makes the delete search for the children of the forgotten history.
+    await append('root', startChildren('root', 'kids', job(':0')));
+    await report('kids:0', 'succeeded');
+    await report('root', 'failed');
+    await call('retryTask', { params: { id: 'root' }, query: { checkpoints: 'drop' } });
+    await report('root', 'succeeded');
+
+    t.match(await call('deleteTask', { params: { id: 'root' } }), { descendants: 1 });
+    t.ok(find(`${flowId(0)}:0`));
+  });

@@ -311,9 +311,13 @@ export function checkWorkerOptions(options: WorkerOptions): void {
     executors: 'internal',
   });
 
-  const { capacity = {}, advertise, bindAddress, portRange } = options;
+  const { capacity = {}, advertise, bindAddress, portRange, listenMetrics } = options;
   if (advertise !== undefined && !isHost(advertise))
     throw new RangeError(`advertise: expected a name or IP address, got ${advertise}`);
+  if (listenMetrics !== undefined && typeof listenMetrics.host !== 'string')
+    throw new RangeError(
+      "listenMetrics: expected an object such as { host: '127.0.0.1', port: 9464 }",
+    );
   if (bindAddress !== undefined && isIP(bindAddress) === 0)
     throw new RangeError(`bindAddress: expected an IP address, got ${bindAddress}`);
   if (portRange !== undefined && !isPortRange(portRange))

@@ -118,3 +118,11 @@ t.test('a metrics address that is invalid or in use stops the worker with a reas
     t.match((await worker.failed).message, reason);
   }
 });
+
+t.test(
+  'an address as a text is refused, because it would open a port on all addresses',
+  async (t) => {
+    const options = { managers: ['127.0.0.1:1'], listenMetrics: '127.0.0.1:9464' as never };
+    t.throws(() => new Worker(options), { message: /^listenMetrics: expected an object/ });
+  },
+);

@@ -6,11 +6,13 @@ import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { connect } from 'node:net';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import { WebSocket } from 'ws';
 import { PREAMBLE } from '../../../src/manager/peers/frames.ts';
 import { encodeJson } from '../../../src/manager/peers/handshake.ts';
 import { KEY_PARAMETER, keyHeader } from '../../../src/protocol/dashboard-pages.ts';
 import { routes } from '../../../src/protocol/routes.ts';
 import { loginHeader } from '../../../src/protocol/token.ts';
+import { WORKER_CONNECT_PATH } from '../../../src/protocol/worker-messages.ts';
 import { packageRoot } from '../../../src/shared/package.ts';
 import { cli, startCli, temporary, waitForExit } from '../../support/e2e/cluster.ts';
 import { quoteSource, runProgram } from '../../support/e2e/program.ts';
@@ -100,6 +102,22 @@ t.test('only those who can read the files of the managers are admitted', async (
       );
       t.equal(await ask('/metrics'), 200);
     }
+  });
+
+  await t.test('the WebSocket of workers', async (t) => {
+    const connectWorker = async (token: string): Promise<boolean> => {
+      const headers = { authorization: `Bearer ${token}` };
+      const url = `ws://127.0.0.1:${ports[0]}${WORKER_CONNECT_PATH}`;
+      const socket = new WebSocket(url, { headers });
+      const isOpen = await once(socket, 'open').then(
+        () => true,
+        () => false,
+      );
+      socket.terminate();
+      return isOpen;
+    };
+    t.equal(await connectWorker(readToken(ports[0])), true);
+    t.equal(await connectWorker('guess'), false);
   });
 
   await t.test('the peer port', async (t) => {

@@ -59,6 +59,14 @@ return [{Int64(): {datetime.date(2020, 1, 2): enum.Enum("Color", {"RED": "red"})
   t.equal(await getPid(), pid);
 });
 
+t.test('the context has the due time of a scheduled run', NEEDS_PYTHON, async (t) => {
+  const { start, value } = open(t);
+  const code = 'return context.scheduled_at';
+  const { attempt } = await start(code, 'evaluate', {}, { scheduledAt: 1_800_000_000_000 });
+  t.match(await attempt.done, { result: { payload: '1800000000000' } });
+  t.equal(await value(code), null);
+});
+
 t.test('exceptions have their tracebacks, and steer retries', NEEDS_PYTHON, async (t) => {
   const { run, file, getPid } = open(t);
   const pid = await getPid();

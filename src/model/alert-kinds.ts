@@ -94,6 +94,7 @@ export const ALERT_KINDS = {
   clusterPaused: { level: 'warn', subject: null, isSent: false, next: 'resume' },
   restoreNotResumed: { level: 'bad', subject: null, isSent: true, next: 'status' },
   queuePaused: { level: 'warn', subject: 'queue', isSent: false, next: 'queues SUBJECT' },
+  sharedGroupsUpcoming: { level: 'warn', subject: null, isSent: false, next: 'queues' },
   queueFailing: { level: 'bad', subject: 'queue', isSent: true, next: 'failures --queue SUBJECT' },
   queueStalled: { level: 'bad', subject: 'queue', isSent: true, next: 'queues SUBJECT' },
   queueLate: { level: 'warn', subject: 'queue', isSent: false, next: 'queues SUBJECT' },

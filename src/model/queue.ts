@@ -84,8 +84,11 @@ export function getGroupLimits(
   };
 }
 
+export const hasLimit = ({ concurrency, rateLimit }: StartLimits): boolean =>
+  concurrency !== null || rateLimit !== null;
+
 export const hasGroupLimits = ({ perGroup, groupLimits }: QueueSettings): boolean =>
-  (perGroup.concurrency ?? perGroup.rateLimit) !== null || Object.keys(groupLimits).length > 0;
+  hasLimit(perGroup) || Object.keys(groupLimits).length > 0;
 
 /** The entry of a group in `groupLimits`. A limit that the group does not have itself is null. */
 export const getOwnLimits = ({ groupLimits }: QueueSettings, group: string): StartLimits => ({

@@ -182,6 +182,8 @@ export const RULES = {
   manualRunCallers: 12,
   /** A submit can bring an archive, which gets a record of its own (tasks/archive.ts). */
   sentArchives: 12,
+  /** The limits and pauses of a group in a shared queue apply to that group in all its sharers. */
+  sharedGroups: 12,
 } as const satisfies Record<string, number>;
 
 export type Rule = keyof typeof RULES;

@@ -128,6 +128,7 @@ export class Pass {
     while (next !== null && this.#pairs.length < maxPairs && this.#mayContinue) {
       this.#step(next);
       this.#feed.fill(schedulingQueueOf(next.requirements));
+      while (order.changedQueues.length > 0) this.#feed.fill(order.changedQueues.pop() as string);
       next = order.peek();
     }
 

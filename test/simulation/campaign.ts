@@ -124,6 +124,7 @@ export const SOMETIMES: readonly {
   { what: 'a concurrency limit was reached', counter: 'queues.atConcurrency' },
   { what: 'a rate limit was reached', counter: 'queues.atRate' },
   { what: 'a task started under a shared limit', counter: 'queues.shared' },
+  { what: 'a task started under the shared limit of its group', counter: 'queues.sharedGroups' },
   { what: 'a task waited in an ordered group', counter: 'queues.ordered' },
   { what: 'tasks were paused', counter: 'asked.pauses' },
   { what: 'a client did not know the outcome', counter: 'workload.unknown', slow: true },

@@ -316,6 +316,7 @@ export class Workload {
             if (error.path?.[0] !== 'limitedBy' && error.code !== 'upgradeUnfinished') throw error;
             return this.client.queues.upsert(name, settings);
           });
+        if (name === SHARED_QUEUE) await this.#pauseBriefly(name, 'x');
       });
       this.#changeQueues(8000);
     });
@@ -409,13 +410,15 @@ export class Workload {
     });
   }
 
-  /** Resumes the queue even if that takes many tries, or its tasks would never finish. */
-  async #pauseBriefly(queue: string): Promise<void> {
+  /** Resumes the queue or group even if that takes many tries, or its tasks would never finish. */
+  async #pauseBriefly(queue: string, group?: string): Promise<void> {
     const { queues } = this.client;
-    await queues.pause(queue).catch(() => {});
+    const pause = () => (group ? queues.pauseGroup(queue, group) : queues.pause(queue));
+    const resume = () => (group ? queues.resumeGroup(queue, group) : queues.resume(queue));
+    await pause().catch(() => {});
     do await sleep(this.process.clock, 50);
     while (
-      !(await queues.resume(queue).then(
+      !(await resume().then(
         () => true,
         () => false,
       ))

@@ -18,7 +18,7 @@ import {
   type QueueOptions,
   type QueueView,
 } from '../../protocol/schemas/queues.ts';
-import { formatStarvation } from '../../protocol/text/queues.ts';
+import { formatSharedUse, formatStarvation } from '../../protocol/text/queues.ts';
 import { UsageError } from '../../terminal/exit.ts';
 import {
   formatCount,
@@ -40,7 +40,13 @@ import { addFlags, type FlagValues, listFlags, parseFlags } from '../lib/flags/f
 import { parseId } from '../lib/flags/parse.ts';
 import { refuseRepeats } from '../lib/flags/unused-flags.ts';
 import { formatGroup, formatGroups } from '../lib/queues/group-table.ts';
-import { formatOldest, formatPercent, formatQueues, formatState } from '../lib/queues/table.ts';
+import {
+  formatOldest,
+  formatPercent,
+  formatQueues,
+  formatSharers,
+  formatState,
+} from '../lib/queues/table.ts';
 import { formatPercentiles, formatSlowest } from '../lib/queues/task-times.ts';
 import { type FieldRow, formatFields, formatTable } from '../lib/text/table.ts';
 import {
@@ -274,9 +280,10 @@ async function showQueue(client: Client, name: string, flags: Flags): Promise<vo
 async function showDetails(client: Client, name: string, flags: Flags): Promise<void> {
   const queue = await client.queues.get(name);
   printResult(flags, queue, formatQueue);
+  if (flags.json !== true && queue.sharerFigures) print(`\n${formatSharers(queue.sharerFigures)}`);
   if (flags.json !== true && queue.slowest?.length) print(`\n${formatSlowest(queue.slowest)}`);
 
-  const hasWaitingGroups = queue.groups !== 0 && queue.backlog !== 0;
+  const hasWaitingGroups = queue.groups !== 0 && (queue.sharedLimit ?? queue).backlog !== 0;
   if (flags.json === true || !hasWaitingGroups) return;
 
   const { groups } = await client.queues.getGroups(name, { limit: FIRST_GROUPS });
@@ -362,6 +369,10 @@ function formatQueue(queue: QueueView): string {
     ),
     ...(queue.pausedGroups ?? []).map((group): FieldRow => ['paused group', JSON.stringify(group)]),
     ['limits', formatLimits({ concurrency, rateLimit })],
+    queue.sharedLimit !== undefined && [
+      'in use',
+      formatSharedUse(queue.sharedLimit, queue.settings),
+    ],
     queue.sharers !== undefined && ['shared by', queue.sharers.join(', ')],
     ['per group', formatLimits(perGroup)],
     ['ordered', ordered ? 'yes' : 'no'],

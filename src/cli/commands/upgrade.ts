@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
 import type { ClusterVersionView } from '../../protocol/schemas/cluster.ts';
-import { formatTime, printResult } from '../../terminal/output.ts';
+import { formatTime, printResult, printStderr } from '../../terminal/output.ts';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.ts';
 
 export const command = (): Command =>
@@ -12,7 +12,14 @@ export const command = (): Command =>
       'finish',
       'Activate the newest cluster version that all managers support. After this, you cannot go back to the previous release.',
     ).action(async (flags: ClusterFlags) => {
-      const version = await withClient(flags, (client) => client.cluster.finishUpgrade());
+      const version = await withClient(flags, async ({ cluster }) => {
+        // This alert ends with the upgrade, so now is the last chance to show it.
+        const alert = (await cluster.getAlerts()).find(
+          ({ code }) => code === 'sharedGroupsUpcoming',
+        );
+        if (alert !== undefined) printStderr(`warning: ${alert.text}`);
+        return cluster.finishUpgrade();
+      });
       printResult(flags, version, formatClusterVersion);
     }),
   );

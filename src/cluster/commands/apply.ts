@@ -2,6 +2,8 @@ import type { Command, CommandBatch, Outcome } from '../../model/command.ts';
 import type { Revision } from '../../model/ids.ts';
 import type { Call } from '../../model/repeated-call.ts';
 import { invariant } from '../../model/util/invariant.ts';
+import { hasRule } from '../../model/versions.ts';
+import { beginSharingGroups } from '../state/queues/shared-groups.ts';
 import { settleQueues } from '../state/queues/table.ts';
 import { anyPlaceable, releaseDue } from '../state/queues/waiting-tasks.ts';
 import type { ApplyContext, ApplyResult, ClusterState, RecordLookup } from '../state/state.ts';
@@ -67,6 +69,7 @@ export function applyBatch(
   correctTasks(context);
   advanceGraph(context);
   deleteDroppedHistories(context);
+  if (hasRule(state, 'sharedGroups')) beginSharingGroups(state.queues);
   if (settleQueues(state.queues, state.nowMs)) context.placeable = true;
   // Any step sets `placeable` if it may have allowed a task to start. The event wakes the
   // scheduler.

@@ -173,6 +173,8 @@ export interface Queues {
   bytes: number;
   /** The round-robin counter, increased by each start. Not stored, as no outcome depends on it. */
   turn: number;
+  /** Whether the rule `sharedGroups` is in effect (queues/shared-groups.ts). */
+  sharesGroups: boolean;
   /** The queues and groups that the current batch has changed. Empty between batches. */
   readonly touched: Set<QueueEntry>;
   readonly touchedGroups: GroupEntry[];
@@ -283,7 +285,7 @@ export interface QueueEntry extends LimitedEntry {
   readonly groups: Map<string, GroupEntry>;
   /** The groups whose limits or order hold back due tasks, in the order in which that began. */
   readonly heldGroups: Set<GroupEntry>;
-  /** The groups that have a `pausedAt`. */
+  /** The groups that have a `pausedAt`, or whose limiter has one. */
   readonly pausedGroups: Set<GroupEntry>;
 }
 
@@ -294,6 +296,18 @@ export interface Sharing {
   /** How many attempts of the sharers are on nodes. */
   active: number;
   readonly shares: StartShares;
+}
+
+/** What a group knows about the groups that share its limits. Not stored. */
+export interface GroupSharing {
+  /** Never empty. The order differs after a restart. */
+  readonly sharers: GroupEntry[];
+  /** How many attempts of the sharers are on nodes. */
+  active: number;
+  /** null until several queues have competed for the group's starts. */
+  shares: StartShares | null;
+  /** The value of `Queues.turn` when the group's limit opened, or null while it is closed. */
+  openedAtTurn: number | null;
 }
 
 /** The place of a group in the round of its queue (queues/groups.ts). Not stored. */
@@ -310,6 +324,10 @@ export interface GroupEntry extends LimitedEntry, GroupTurn {
   readonly queue: QueueEntry;
   /** When a user paused the group, or null. A paused group is kept even if it has no tasks. */
   pausedAt: ClusterTime | null;
+  /** The group whose limits and pause apply to this group too (queues/shared-groups.ts), or null. */
+  limiter: GroupEntry | null;
+  /** null unless this group is the limiter of other groups. */
+  sharing: GroupSharing | null;
   /** The list of its unfinished tasks, in order of `groupSeqOf`. */
   first: TaskEntry | null;
   last: TaskEntry | null;

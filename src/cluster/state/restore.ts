@@ -1,10 +1,12 @@
 /* Builds the state in memory from its stored records, as a manager does when it starts. */
 
 import { invariant } from '../../model/util/invariant.ts';
+import { hasRule } from '../../model/versions.ts';
 import { CodecError } from '../codec/bytes.ts';
 import { decodeFinishedHeader, FINISHED_RANGE } from '../codec/records.ts';
 import { adoptFinished, ENTITY_KINDS, type Loader } from './entities.ts';
 import { updateRetrying } from './queues/retrying.ts';
+import { beginSharingGroups } from './queues/shared-groups.ts';
 import { indexQueues } from './queues/table.ts';
 import { linkServices } from './services/reserved-room.ts';
 import { type ClusterState, createState } from './state.ts';
@@ -55,6 +57,7 @@ export class StateRestorer {
       const task = this.#state.tasks.get(id);
       if (task !== undefined) updateRetrying(this.#state, task);
     }
+    if (hasRule(this.#state, 'sharedGroups')) beginSharingGroups(this.#state.queues);
     indexQueues(this.#state.queues, this.#state.nowMs);
     return this.#state;
   }

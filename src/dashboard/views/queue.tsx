@@ -4,10 +4,11 @@ import type { QueueView } from '../../protocol/schemas/queues.ts';
 import { ErrorMessage } from '../components/common.tsx';
 import { type Figure, FigureList } from '../components/figure.tsx';
 import { QueueActions } from '../components/queues/actions.tsx';
-import { Cause, Failing, Settings, Sharers, TaskCounts } from '../components/queues/details.tsx';
+import { Cause, Failing, Settings, TaskCounts } from '../components/queues/details.tsx';
 import { Groups } from '../components/queues/groups.tsx';
 import { History } from '../components/queues/history.tsx';
 import { LimitsDialog } from '../components/queues/limits-dialog.tsx';
+import { SharedLimit } from '../components/queues/shared-limit.tsx';
 import {
   countRunning,
   formatFailureRate,
@@ -42,7 +43,7 @@ export function Queue({ id, role, scope, controlsQueues, query }: DetailProps) {
       <ErrorMessage error={error} />
       {queue !== null && (
         <>
-          {queue.sharers === undefined &&
+          {queue.sharedLimit === undefined &&
             Object.values(queue.counts).every((tasks) => tasks === 0) && (
               <p class="quiet">
                 This queue has no tasks. Queues do not have to be created first, so a misspelled
@@ -51,7 +52,7 @@ export function Queue({ id, role, scope, controlsQueues, query }: DetailProps) {
             )}
           <Failing queue={queue} />
           <Cause queue={queue} seesNodes={scope === undefined} />
-          <Sharers queue={queue} />
+          <SharedLimit queue={queue} />
           <Figures queue={queue} />
           {(queue.groups > 0 || query['group']) && (
             <Groups

@@ -6,11 +6,12 @@
 import { findMostHeldGroup } from '../../cluster/queries/queues/groups.ts';
 import { inScope, type Scope } from '../../model/access/scope.ts';
 import { type Alert, type AlertCode, createAlert, type DetailedAlert } from '../../model/alert.ts';
-import { isFull } from '../../model/queue.ts';
+import { hasGroupLimits, isFull } from '../../model/queue.ts';
 import { isFailure } from '../../model/tasks/attempts.ts';
 import { pluralize } from '../../model/text/counts.ts';
 import { formatDuration } from '../../model/text/durations.ts';
 import { shell } from '../../model/text/shell.ts';
+import { hasRule } from '../../model/versions.ts';
 import type { QueueSummary } from '../../protocol/schemas/overview.ts';
 import type { Bottleneck, QueueView, StarvedBy } from '../../protocol/schemas/queues.ts';
 import { formatStarvation } from '../../protocol/text/queues.ts';
@@ -18,6 +19,7 @@ import { formatHalts, formatPausedGroups } from '../leadership/queues/bottleneck
 import { findStarvation } from '../leadership/queues/starvation.ts';
 import type { Replica } from '../replica/replica.ts';
 import { listPauses } from '../summaries/pauses.ts';
+import { listSharers } from '../summaries/shared-limits.ts';
 import { describeRecentDeployment } from './recent-deployment.ts';
 import type { AlertQuery } from './sources.ts';
 
@@ -104,7 +106,8 @@ export function computeQueueAlerts(
   const pausedQueues = pauses.flatMap(({ queue }) => queue ?? []);
   const paused = describePaused(pausedQueues, listed, maxNamed);
   const pausedGroups = describePausedGroups(replica, scope, maxNamed);
-  const alerts = [...late, ...full, ...halted, ...paused, ...pausedGroups];
+  const upcoming = describeUpcomingSharing(replica, scope);
+  const alerts = [...late, ...full, ...halted, ...paused, ...pausedGroups, ...upcoming];
 
   const isClusterPaused = pauses.some(({ queue }) => queue === null);
   if (!isClusterPaused) return alerts;
@@ -169,6 +172,24 @@ function describePaused(
   return alerts;
 }
 
+/** Names every shared limit whose sharers will behave differently once the upgrade is finished. */
+function describeUpcomingSharing({ state }: Replica, scope: Scope): Alert[] {
+  if (hasRule(state, 'sharedGroups')) return [];
+
+  const names = [...state.queues.byName.values()]
+    .filter(
+      ({ sharing, settings, pausedGroups }) =>
+        sharing !== null && (hasGroupLimits(settings) || pausedGroups.size > 0),
+    )
+    // A team must also hear of a shared queue that it cannot see, if its own queues name that queue.
+    .filter((queue) => inScope(scope, queue.name) || listSharers(queue, scope).length > 0)
+    .map(({ name }) => name);
+  if (names.length === 0) return [];
+
+  const text = `Once the upgrade is finished, the limits and pauses of groups in these shared queues also apply to the queues that name them in limitedBy: ${names.sort().join(', ')}. Remove those that you do not want.`;
+  return [createQueueAlert('sharedGroupsUpcoming', text)];
+}
+
 /** A paused queue has an alert of its own, so its paused groups are left out. */
 function describePausedGroups({ state }: Replica, scope: Scope, maxNamed: number): Alert[] {
   const queues = [...state.queues.byName.values()].filter(
@@ -219,8 +240,9 @@ function describeFailingBlockers({ state }: Replica, { name, bottleneck }: Queue
 
   let sampled = 0;
   let failing = 0;
-  for (const { first, pausedAt } of queue.heldGroups) {
-    if (first === null || pausedAt !== null) continue;
+  for (const group of queue.heldGroups) {
+    const { first } = group;
+    if (first === null || queue.pausedGroups.has(group)) continue;
     // While a retry is running, the failure is the attempt before the open one.
     const ended = first.status.attempts.findLast(({ outcome }) => outcome !== null);
     // A failure from before a manual retry (`retriedAt`) does not count.

@@ -11,6 +11,7 @@ import type { QueueActivityView, QueueView } from '../../protocol/schemas/queues
 import { createCauseContext } from '../../scheduler/explain/pending-reason.ts';
 import { findBottleneck } from '../leadership/queues/bottleneck.ts';
 import type { Replica } from '../replica/replica.ts';
+import { withSharedLimit } from './shared-limits.ts';
 
 const MAX_LISTED_QUEUES = 10;
 /** A queue is late if a due task has waited this long, or will have to because of a rate limit. */
@@ -25,9 +26,9 @@ export function summarizeQueues(replica: Replica, scope: Scope, maxTroubled = 0)
   const { state, leadership } = replica;
   const { pending, delayed, retrying } = countPendingTasks(state, scope);
   const { first, total, late } = rankQueues(replica, scope, MAX_LISTED_QUEUES, maxTroubled);
-  const listed = first.map(
-    (name) => leadership?.describeQueue(name) ?? describeOnFollower(replica, name),
-  );
+  const listed = first
+    .map((name) => leadership?.describeQueue(name) ?? describeOnFollower(replica, name))
+    .map((view) => withSharedLimit(replica, view, scope));
   return { total, late, pending, delayed, retrying, listed };
 }
 

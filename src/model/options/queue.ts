@@ -139,7 +139,7 @@ export const QUEUE_ROWS = {
   limitedBy: option(id, {
     default: null,
     description:
-      'Another queue whose concurrency, rate limit, pause and postponement also apply to this queue. All queues that name it share its limits',
+      'Another queue whose concurrency, rate limit, pause and postponement also apply to this queue, as do the limits and pauses of its groups. All queues that name it share its limits',
     placeholder: 'queue',
     since: 11,
   }),

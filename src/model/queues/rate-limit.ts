@@ -123,6 +123,16 @@ export function quotaSpentUntil(
   return isSpent ? rateOpensAt(bucket, limit) : null;
 }
 
+/** How many starts count towards a quota now, or null if the limit is no quota. */
+export function countQuotaUsed(
+  bucket: RateBucket | null,
+  limit: RateLimit | null,
+  nowMs: ClusterTime,
+): number | null {
+  if (limit === null || !isQuota(limit)) return null;
+  return countStarts(withoutExpired(windowOf(bucket), limit, nowMs));
+}
+
 /**
  * How many more attempts the limits of a queue or group allow now. `used` is what the state shows.
  * `unapplied` has the starts and ends of attempts that have not been applied to the state yet.
@@ -162,10 +172,8 @@ function countAllowedByWindow(
   unappliedStarts: readonly ClusterTime[],
   nowMs: ClusterTime,
 ): number {
-  if (!isQuota(limit)) return Number.POSITIVE_INFINITY;
-
-  const recentStarts = countStarts(withoutExpired(windowOf(bucket), limit, nowMs));
-  return limit.max - recentStarts - unappliedStarts.length;
+  const used = countQuotaUsed(bucket, limit, nowMs);
+  return used === null ? Number.POSITIVE_INFINITY : limit.max - used - unappliedStarts.length;
 }
 
 // Changing a bucket. Each function returns a new bucket.

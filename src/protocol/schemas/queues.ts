@@ -128,6 +128,41 @@ const QueueActivitySchema = Type.Object(
 );
 export type QueueActivityView = Static<typeof QueueActivitySchema>;
 
+const SharedLimitSchema = Type.Object(
+  {
+    running: Type.Integer({
+      description: 'How many tasks count towards the concurrency, in this queue and all sharers',
+    }),
+    startsPerMinute: Type.Number({
+      description:
+        'How many attempts all those queues have started per minute, in the last few minutes',
+    }),
+    quotaUsed: Nullable(
+      Type.Integer({
+        description: 'How many starts count towards the rate limit now, if that limit is a quota',
+      }),
+    ),
+    backlog: Type.Integer({
+      description: 'How many tasks are due in this queue and in the sharers in your scope',
+    }),
+  },
+  {
+    description:
+      'How much of the limits of this queue is in use. Missing unless other queues name it in `limitedBy`',
+  },
+);
+export type SharedLimitView = Static<typeof SharedLimitSchema>;
+
+const SharerSchema = Type.Object({
+  name: Type.String(),
+  running: Type.Integer({ description: 'How many of its tasks are running or assigned to a node' }),
+  startsPerMinute: Type.Number(),
+  backlog: Type.Integer(),
+  oldestDueAgeMs: Type.Integer(),
+  bottleneck: Nullable(BottleneckSchema),
+});
+export type SharerView = Static<typeof SharerSchema>;
+
 export const QueueViewSchema = Type.Object({
   name: Type.String(),
   settings: Type.Unsafe<QueueSettings>(QUEUE_PATCH.viewSchema),
@@ -176,7 +211,7 @@ export const QueueViewSchema = Type.Object({
   }),
   groups: Type.Integer({
     description:
-      'How many groups have unfinished tasks, a pause, a postponement, or a rate limit that is partly used up',
+      'How many groups have unfinished tasks, a pause, a postponement, or a rate limit that is partly used up. The groups of sharers count too, if this queue limits or pauses them',
   }),
   halted: Type.Optional(
     Type.Object(
@@ -195,7 +230,8 @@ export const QueueViewSchema = Type.Object({
   ),
   pausedGroups: Type.Optional(
     Type.Array(Type.String(), {
-      description: 'The names of all paused groups, sorted. Missing if there are none',
+      description:
+        'The names of all paused groups, sorted. A group that is paused in the queue in `limitedBy` is included if this queue has that group too. Missing if there are none',
     }),
   ),
   sharers: Type.Optional(
@@ -204,6 +240,12 @@ export const QueueViewSchema = Type.Object({
         'The queues in your scope that name this queue in `limitedBy`, sorted. Only the response for getting a single queue has this field, and it is missing if there are none',
     }),
   ),
+  sharerFigures: Type.Optional(
+    Type.Array(SharerSchema, {
+      description: 'The figures of up to 100 of the `sharers`, starting with the largest backlog',
+    }),
+  ),
+  sharedLimit: Type.Optional(SharedLimitSchema),
   bottleneck: Type.Optional(Nullable(BottleneckSchema)),
   estimate: Type.Optional(
     Type.Object(
@@ -261,7 +303,8 @@ export const GroupViewSchema = Type.Object({
     Type.Number({ description: 'When the group was paused. Missing if the group is not paused' }),
   ),
   running: Type.Integer({
-    description: "How many of the group's tasks are running or assigned to a node",
+    description:
+      "How many of the group's tasks are running or assigned to a node. In a shared queue, all figures include the sharers in your scope whose group it limits or pauses",
   }),
   pending: Type.Integer({
     description: "How many of the group's tasks are pending, for any reason",
@@ -293,12 +336,18 @@ export const GroupViewSchema = Type.Object({
           ],
           {
             description:
-              '`queue` means that the whole queue is paused or at a limit, which may be a shared limit. `handlerConcurrency` is the limit of a handler on each worker. `turn` means that the group is only waiting for a free slot. All other codes are about this group alone',
+              '`queue` means that the whole queue is paused or at a limit, which may be a shared limit. `handlerConcurrency` is the limit of a handler on each worker. `turn` means that the group is only waiting for a free slot. All other codes are about this group',
           },
         ),
         detail: Type.String({
           description: 'A readable description, such as "concurrency limit: 2 at a time"',
         }),
+        limitedBy: Type.Optional(
+          Type.String({
+            description:
+              'The queue that has this pause or limit for the group, if it is the queue in `settings.limitedBy`',
+          }),
+        ),
         taskId: Type.Optional(
           Type.String({
             description:

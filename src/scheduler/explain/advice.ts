@@ -4,10 +4,10 @@
  * so. Otherwise the advice names the nodes that have only one kind of obstacle (verdicts.ts).
  */
 
+import { findGroupAllowance } from '../../cluster/queries/queues/allowance.ts';
 import type { WaitCause } from '../../cluster/queries/queues/wait-causes.ts';
 import { findKeptVolume, findVolumeObstacle } from '../../cluster/queries/volumes.ts';
 import type { Requirements } from '../../cluster/state/entries.ts';
-import { isInPausedGroup } from '../../cluster/state/queues/groups.ts';
 import { toClusterPause } from '../../cluster/state/queues/paused.ts';
 import { findSpentQuota } from '../../cluster/state/queues/start-blockers.ts';
 import { dueAt } from '../../cluster/state/queues/waiting-tasks.ts';
@@ -123,10 +123,18 @@ function adviseOnWaits(
     if (name !== null && paused.has(name))
       help.push(`Let tasks of ${name} start again: ${shell`quorate queues resume ${name}`}.`);
   }
-  if (isInPausedGroup(task))
-    help.push(`Let the tasks of its group start again: ${formatResume(queue, task.own.group)}`);
+  const group = task.lane?.group;
+  for (const each of [group, group?.limiter]) {
+    if (each?.pausedAt != null)
+      help.push(
+        `Let the tasks of its group start again: ${formatResume(each.queue.name, each.name)}`,
+      );
+  }
 
-  const owner = cause.queue?.name ?? queue;
+  const hasGroupLimit =
+    group !== undefined && cause.limit !== 'groupPostponed' && cause.limit !== 'ordered';
+  const groupOwner = hasGroupLimit ? findGroupAllowance(group, nowMs).owner.queue.name : queue;
+  const owner = cause.queue?.name ?? groupOwner;
   if (cause.ahead) help.push(`Wait for task ${cause.ahead}, or cancel it.`);
   else if (cause.limit === 'postponed' || cause.limit === 'groupPostponed')
     help.push(shell`Wait, or end the postponement now: quorate queues resume ${owner}.`);

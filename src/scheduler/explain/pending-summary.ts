@@ -4,6 +4,7 @@
  * holds it back. 2 nodes of 3 could run it now."
  */
 
+import { findGroupAllowance } from '../../cluster/queries/queues/allowance.ts';
 import type { WaitCause } from '../../cluster/queries/queues/wait-causes.ts';
 import { toClusterPause } from '../../cluster/state/queues/paused.ts';
 import { findSpentQuota, type SpentQuota } from '../../cluster/state/queues/start-blockers.ts';
@@ -102,6 +103,12 @@ function describeWaits(state: ClusterState, task: TaskEntry, { time }: ExplainCo
     sentences.push(
       `Its ${describeGroup(task)} is paused since ${time(groupPausedAt)}, so the task cannot start.`,
     );
+
+  const sharedPausedAt = task.lane?.group.limiter?.pausedAt ?? null;
+  if (sharedPausedAt !== null)
+    sentences.push(
+      `Its ${describeGroup(task)} is paused in queue ${limiter?.name} since ${time(sharedPausedAt)}, so the task cannot start.`,
+    );
   return sentences;
 }
 
@@ -119,7 +126,7 @@ function describeLimits(task: TaskEntry, cause: WaitCause, context: ExplainConte
   if (holder !== null) return [`The next start that the limits allow is kept for ${holder}.`];
   if (cause.reason !== 'limit') return [];
 
-  const sentences = [describeLimit(task, cause, time)];
+  const sentences = [describeLimit(task, cause, context)];
   const quota = findSpentQuota(task, nowMs);
   if (quota !== null)
     sentences.push(
@@ -128,15 +135,15 @@ function describeLimits(task: TaskEntry, cause: WaitCause, context: ExplainConte
   return sentences;
 }
 
-function nameQuotaOwner({ schedulingClass }: TaskEntry, { queue }: SpentQuota): string {
-  if (queue === null) return 'its group';
-  return queue === schedulingClass.queueEntry ? 'its queue' : `queue ${queue.name}`;
+function nameQuotaOwner({ schedulingClass }: TaskEntry, { queue, isOfGroup }: SpentQuota): string {
+  if (queue === schedulingClass.queueEntry) return isOfGroup ? 'its group' : 'its queue';
+  return isOfGroup ? `its group in queue ${queue.name}` : `queue ${queue.name}`;
 }
 
 function describeLimit(
   task: TaskEntry,
   { limit, queue, until, ahead }: WaitCause,
-  time: ExplainContext['time'],
+  { time, nowMs }: ExplainContext,
 ): string {
   const end = until === null ? '' : ` until ${time(until)}`;
   const isShared = queue !== null && queue !== task.schedulingClass.queueEntry;
@@ -153,6 +160,10 @@ function describeLimit(
     const predecessor = ahead === null ? 'another task' : `task ${ahead}`;
     return `Its ${describeGroup(task)} runs in order, and ${predecessor} must finish first.`;
   }
+
+  const owner = queue === null && task.lane && findGroupAllowance(task.lane.group, nowMs).owner;
+  if (owner && owner.sharing !== null)
+    return `The shared limit ${limit} of queue ${owner.queue.name} holds its ${describeGroup(task)} back${end}.`;
   return `The limit ${limit} of queue ${queueOf(task)} holds it back${end}.`;
 }
 

@@ -9,7 +9,8 @@
  * 2. The task with the higher priority goes first, whichever queue it is in.
  * 3. The queue that uses the fewest slots in proportion to its weight goes first. Queues that are
  *    equal in this respect take turns. Queues that share a rate limit may be compared by their
- *    starts instead (shared-limits.ts).
+ *    starts instead (shared-limits.ts), and so may queues that share a group's limit
+ *    (shared-groups.ts).
  * 4. Within that queue, the group whose turn it is goes first (cluster/state/queues/groups.ts).
  * 5. Within that group, the older task goes first.
  *
@@ -50,7 +51,12 @@ import {
   urgentFirst,
 } from '../../cluster/state/queues/groups.ts';
 import { isPaused } from '../../cluster/state/queues/paused.ts';
-import { findSharedLimit } from '../../cluster/state/queues/shared-limits.ts';
+import {
+  findSharedGroup,
+  findSharedLimit,
+  listLinkedGroups,
+  sharesGroup,
+} from '../../cluster/state/queues/shared-limits.ts';
 import { ungroupedTasks } from '../../cluster/state/queues/start-order.ts';
 import { fairSlots, findQueue, isInOrderedGroup } from '../../cluster/state/queues/table.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
@@ -76,7 +82,8 @@ import {
   type UsageChange,
 } from '../in-flight/queue-changes.ts';
 import type { NodeIndex } from '../nodes/node-index.ts';
-import { type SharedChange, SharedLimit, sumSharedChanges } from './shared-limits.ts';
+import { copyGroupLimit, type SharedGroupLimit } from './shared-groups.ts';
+import { type LimiterChange, SharedLimit, sumSharedChanges } from './shared-limits.ts';
 
 /** The task to place next. Valid until the order changes. */
 export interface NextTask {
@@ -114,6 +121,9 @@ interface Contender extends TurnRank {
 }
 
 interface PassGroup extends Contender {
+  readonly queue: PassQueue;
+  /** null unless the group shares a limit with the groups of its name in other queues. */
+  readonly rivals: GroupRivals | null;
   readonly streams: Heap<Stream>;
   /** A task whose success is in flight. In an ordered group, the task behind it may start. */
   readonly succeeded: TaskId | null;
@@ -144,8 +154,18 @@ interface PassQueue extends Contender {
 
 /** The queues that share one limit. Only the first of them is in the heap of all ready queues. */
 interface Rivals {
+  readonly limiter: QueueEntry;
   readonly limit: SharedLimit;
   readonly ready: Heap<PassQueue>;
+  readonly groups: Map<string, GroupRivals>;
+}
+
+/** The groups of one name that share a limit, as far as the pass has looked at them. */
+interface GroupRivals {
+  readonly limit: SharedGroupLimit;
+  readonly groups: PassGroup[];
+  /** Whether the lanes of all of the limit's contenders have been turned into streams. */
+  areLanesRead: boolean;
 }
 
 /**
@@ -201,7 +221,14 @@ export class TaskOrder {
   readonly #nodes: NodeIndex | null;
   /** By the queue that has the limit. PERF: both maps stay null unless a queue shares a limit. */
   #rivals: Map<QueueEntry, Rivals> | null = null;
-  #sharedChanges: ReadonlyMap<QueueEntry, SharedChange> | null = null;
+  #sharedChanges: ReadonlyMap<QueueEntry, LimiterChange> | null = null;
+  /** The lanes of shared groups that have a stream, which a cursor must not add again. */
+  #sharedLanes: Set<Lane> | null = null;
+  /**
+   * The queues whose next task has changed because another queue has used up a shared group's limit.
+   * Whoever feeds the order empties this list.
+   */
+  readonly changedQueues: string[] = [];
   /** The highest turn so far. It begins beyond the turns of the starts in flight. */
   #turn: number;
 
@@ -303,22 +330,79 @@ export class TaskOrder {
 
   /** The next task, or null. `take`, `skipTask` and `skipClass` refer to it. */
   peek(): NextTask | null {
-    return this.#ready.first?.ready.first?.streams.first ?? null;
+    return this.#findNextGroup()?.streams.first ?? null;
+  }
+
+  #findNextGroup(): PassGroup | undefined {
+    const leader = this.#ready.first?.ready.first;
+    // Without nodes, the order assumes that slots are scarce, so no group's limit binds.
+    if (leader?.rivals == null || this.#nodes === null) return leader;
+    const { rivals } = leader;
+    if (rivals.limit.contenders.length === 0) return leader;
+    if (rivals.areLanesRead) return this.#chooseRival(leader, rivals);
+
+    rivals.areLanesRead = true;
+    for (const { queue: entry, lanes } of rivals.limit.contenders) {
+      const queue = this.#getQueue(entry.name);
+      for (const lane of lanes.values()) this.#addLane(queue, lane);
+      this.#rankQueue(queue);
+    }
+    return this.#findNextGroup();
+  }
+
+  /** Of the groups that share the leader's limit and could start instead, the one whose turn it is. */
+  #chooseRival(leader: PassGroup, { limit, groups }: GroupRivals): PassGroup {
+    const getPosition = ({ queue }: PassGroup): number =>
+      limit.shares.getPosition(queue, leader.priority);
+
+    let chosen = leader;
+    for (const group of groups) {
+      while (this.#dropSkippedStream(group));
+      const canStart = group.heapIndex >= 0 && mayStart(group.queue);
+      const isRival = canStart && group.priority === leader.priority;
+      if (isRival && getPosition(group) < getPosition(chosen)) chosen = group;
+    }
+    return chosen;
+  }
+
+  /** Removes the group's first stream if its class was skipped, and returns whether it was. */
+  #dropSkippedStream(group: PassGroup): boolean {
+    const stream = group.streams.first;
+    if (stream === undefined || !this.#isSkippedByClass.get(stream.requirements)) return false;
+    group.streams.remove();
+    rankGroup(group);
+    return true;
+  }
+
+  /** Uses up one start of the group's shared limit. The last start closes the group in all queues. */
+  #chargeRivals({ rivals }: PassGroup): void {
+    if (rivals === null) return;
+    rivals.limit.allowed--;
+    if (rivals.limit.allowed !== 0) return;
+
+    for (const group of rivals.groups) {
+      group.allowed = 0;
+      rankGroup(group);
+      this.#rankQueue(group.queue);
+      this.changedQueues.push(group.queue.name);
+    }
   }
 
   /** Records that the next task was placed: charges its queue and group, and moves on. */
   take(): void {
-    const queue = this.#ready.first as PassQueue;
-    const group = queue.ready.first as PassGroup;
+    const group = this.#findNextGroup() as PassGroup;
+    const { queue } = group;
     queue.slots += fairSlots((group.streams.first as Stream).requirements.options.resources);
     queue.allowed--;
     group.allowed--;
     queue.rivals?.limit.charge();
-    queue.rivals?.limit.shares.recordStart(queue, queue.priority);
+    queue.rivals?.limit.shares.recordStart(queue, group.priority);
+    group.rivals?.limit.shares.recordStart(queue, group.priority);
     this.#turn++;
     queue.turn = this.#turn;
     group.turn = this.#turn;
-    this.skipTask();
+    this.#moveOn(group);
+    this.#chargeRivals(group);
   }
 
   /** Whether the limits allow such a task another start in this pass. */
@@ -353,14 +437,18 @@ export class TaskOrder {
     const hasRivals = entry !== undefined && entry.groups.size > ownGroups;
     if (hasRivals && entry.due.size > queue.allowed) group.allowed = 0;
 
-    rankGroup(queue, group);
+    rankGroup(group);
     this.#rankQueue(queue);
+    this.#chargeRivals(group);
   }
 
   /** Skips only the next task, without charging its queue or group for a turn or a start. */
   skipTask(): void {
-    const queue = this.#ready.first as PassQueue;
-    const group = queue.ready.first as PassGroup;
+    this.#moveOn(this.#findNextGroup() as PassGroup);
+  }
+
+  #moveOn(group: PassGroup): void {
+    const { queue } = group;
     const stream = group.streams.first as Stream;
 
     const next = group.allowed > 0 ? this.#nextTask(stream.rest) : null;
@@ -370,14 +458,15 @@ export class TaskOrder {
       group.streams.firstChanged();
     }
 
-    rankGroup(queue, group);
+    rankGroup(group);
     this.#rankQueue(queue);
   }
 
   /** Passes over all tasks of this class, because they fit on no node. */
   skipClass(): void {
-    this.#isSkippedByClass.set((this.peek() as NextTask).requirements, true);
-    this.#rankQueue(this.#ready.first as PassQueue);
+    const { streams, queue } = this.#findNextGroup() as PassGroup;
+    this.#isSkippedByClass.set((streams.first as Stream).requirements, true);
+    this.#rankQueue(queue);
   }
 
   /** Finds the queue's next task, reading only the lanes that could have it. */
@@ -392,19 +481,12 @@ export class TaskOrder {
         continue;
       }
       if (group === undefined) break;
+      if (this.#dropSkippedStream(group)) continue;
 
-      const isClassSkipped = this.#isSkippedByClass.get(
-        (group.streams.first as Stream).requirements,
-      );
-      if (isClassSkipped) {
-        group.streams.remove();
-        rankGroup(queue, group);
-      } else {
-        queue.priority = group.priority;
-        queue.queuedSeq = group.queuedSeq;
-        this.#setReady(queue, true);
-        return;
-      }
+      queue.priority = group.priority;
+      queue.queuedSeq = group.queuedSeq;
+      this.#setReady(queue, true);
+      return;
     }
     this.#setReady(queue, false);
   }
@@ -442,6 +524,12 @@ export class TaskOrder {
 
   #addLane(queue: PassQueue, lane: Lane): void {
     const { schedulingClass, group, due } = lane;
+    if (findSharedGroup(group) !== null) {
+      this.#sharedLanes ??= new Set();
+      if (this.#sharedLanes.has(lane)) return;
+      this.#sharedLanes.add(lane);
+    }
+
     if (!queue.settings.ordered) {
       this.#addStream(queue, due.sorted(), schedulingClass, schedulingClass);
       return;
@@ -468,7 +556,7 @@ export class TaskOrder {
     if (task === null) return;
     const group = this.#getGroup(queue, task.own.group, (task as TaskEntry).lane?.group);
     group.streams.push({ task, requirements, schedulingClass, rest });
-    rankGroup(queue, group);
+    rankGroup(group);
   }
 
   /** The next task that no batch in flight assigns, or null. */
@@ -524,17 +612,30 @@ export class TaskOrder {
       const limit = new SharedLimit(this.#state, limiter, this.nowMs, change);
       const isBoundByRate = this.#nodes !== null && limit.isBoundByRate(this.#nodes);
       const before = isBoundByRate ? fewestStartsFirst : queueFirst;
-      return { limit, ready: new Heap(before, setRivalIndex) };
+      return { limiter, limit, ready: new Heap(before, setRivalIndex), groups: new Map() };
+    });
+  }
+
+  #getGroupRivals({ limiter, groups }: Rivals, name: string): GroupRivals | null {
+    const { queues } = this.#state;
+    if (!sharesGroup(queues, limiter, name)) return null;
+
+    return getOrCreate(groups, name, () => {
+      const change = this.#sharedChanges?.get(limiter)?.groups.get(name);
+      const limit = copyGroupLimit(queues, limiter, name, this.nowMs, change);
+      return { limit, groups: [], areLanesRead: false };
     });
   }
 
   #findFreedLanes(): Map<SchedulingClass, Lane[]> {
     const { throttledGroups } = this.#state.queues;
     const lanes = new Set<Lane>();
-    const addClosed = (group: GroupEntry): void => {
-      for (const lane of group.lanes.values()) {
-        const isClosed = lane.heapIndex < 0;
-        if (isClosed && lane.held > 0) lanes.add(lane);
+    const addClosed = (freed: GroupEntry): void => {
+      for (const group of listLinkedGroups(freed)) {
+        for (const lane of group.lanes.values()) {
+          const isClosed = lane.heapIndex < 0;
+          if (isClosed && lane.held > 0) lanes.add(lane);
+        }
       }
     };
 
@@ -562,17 +663,22 @@ export class TaskOrder {
     const appliedTurn = entry ?? (name === '' ? queue.entry?.ungrouped : undefined);
     const limits = queue.settings.ordered ? { ...configured, concurrency: 1 } : configured;
     const isHeld = entry !== undefined && (entry.pausedAt !== null || entry.heldUntil > this.nowMs);
+    const rivals = queue.rivals && this.#getGroupRivals(queue.rivals, name);
+    const isClosed = isHeld || (rivals !== null && rivals.limit.allowed <= 0);
 
     group = {
+      queue,
+      rivals,
       priority: 0,
       turn: (queue.turns.get(name) ?? appliedTurn)?.turn ?? 0,
       queuedSeq: 0,
-      allowed: isHeld ? 0 : countAllowed(limits, entry, change, this.nowMs),
+      allowed: isClosed ? 0 : countAllowed(limits, entry, change, this.nowMs),
       heapIndex: -1,
       streams: new Heap(streamFirst),
       succeeded: change.succeeded,
     };
     queue.groups.set(name, group);
+    rivals?.groups.push(group);
     return group;
   }
 
@@ -583,7 +689,8 @@ export class TaskOrder {
 }
 
 /** Moves the group to its position in the queue's heap, or removes it if it can start nothing. */
-function rankGroup({ ready }: PassQueue, group: PassGroup): void {
+function rankGroup(group: PassGroup): void {
+  const { ready } = group.queue;
   const task = group.streams.first?.task;
   if (task === undefined || group.allowed <= 0) {
     ready.delete(group.heapIndex);

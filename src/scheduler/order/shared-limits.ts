@@ -15,6 +15,7 @@ import type { QueueEntry, Requirements } from '../../cluster/state/entries.ts';
 import { countActive, findSharedLimit } from '../../cluster/state/queues/shared-limits.ts';
 import { StartShares } from '../../cluster/state/queues/start-shares.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
+import { hasGroupLimits } from '../../model/queue.ts';
 import { countAllowed } from '../../model/queues/rate-limit.ts';
 import type { ClusterTime } from '../../model/time.ts';
 import { getOrCreate } from '../../model/util/multimap.ts';
@@ -37,26 +38,38 @@ export interface SharedChange {
   ends: number;
 }
 
-const noChange = (): SharedChange => ({ starts: [], ends: 0 });
+export interface LimiterChange extends SharedChange {
+  /** The part of each group. Empty unless the limiter has limits for groups. */
+  readonly groups: Map<string, SharedChange>;
+}
+
+export const noChange = (): SharedChange => ({ starts: [], ends: 0 });
 
 /** What the batches change for each shared limit, by the queue that has the limit. */
 export function sumSharedChanges(
   { queues }: ClusterState,
   batches: readonly QueueChanges[],
-): Map<QueueEntry, SharedChange> {
-  const sums = new Map<QueueEntry, SharedChange>();
+): Map<QueueEntry, LimiterChange> {
+  const sums = new Map<QueueEntry, LimiterChange>();
   let earlierStarts = 0;
   for (const { byQueue, starts, at } of batches) {
-    for (const [name, { total, due }] of byQueue) {
+    for (const [name, { total, groups, due }] of byQueue) {
       const queue = queues.byName.get(name);
       const limiter = queue && findSharedLimit(queue);
       if (!queue || !limiter) continue;
 
-      const sum = getOrCreate(sums, limiter, noChange);
+      const sum = getOrCreate(sums, limiter, () => ({ ...noChange(), groups: new Map() }));
       sum.ends += total.ends;
-      for (const { sign, priority, position } of due) {
-        if (sign === -1)
-          sum.starts.push({ queue, priority, at, position: earlierStarts + position });
+      if (hasGroupLimits(limiter.settings)) {
+        for (const [group, { ends }] of groups)
+          getOrCreate(sum.groups, group, noChange).ends += ends;
+      }
+
+      for (const { group, sign, priority, position } of due) {
+        if (sign === 1) continue;
+        const start = { queue, priority, at, position: earlierStarts + position };
+        sum.starts.push(start);
+        sum.groups.get(group)?.starts.push(start);
       }
     }
     earlierStarts += starts;

@@ -6,7 +6,7 @@
  * release, so it must not assert what only the new rule would do.
  */
 
-import type { ReportItem } from '../../../src/model/command.ts';
+import type { Command, ReportItem } from '../../../src/model/command.ts';
 import { nodeId, taskId } from '../../../src/model/ids.ts';
 import { must } from '../../../src/model/util/invariant.ts';
 import type { Rule } from '../../../src/model/versions.ts';
@@ -31,6 +31,8 @@ import {
   retry,
   S,
   SKIPS_OVERLAP,
+  Story,
+  setQueue,
   times,
   workflow,
 } from '../../support/cluster/story.ts';
@@ -66,6 +68,18 @@ const KEY = { unique: { key: 'seat', onConflict: 'ignore' } } as const;
 
 const startUndoing = () =>
   new RetryStory().start('a', KEY).append('a', UNDOABLE).end('a', 'failed');
+
+/** Assigns two tasks of one group in a sharer of the queue `shop`, after a change to that queue. */
+function assignToSharer(change: Command): void {
+  const ids = ['a', 'b'];
+  const cluster = new Story().accepts(setQueue('shop', { weight: 2 }), change);
+  cluster.accepts(setQueue('orders', { limitedBy: 'shop' }));
+  cluster.accepts(...ids.map((id) => submit(id, { queue: 'orders', group: 'acme' })));
+  cluster.apply({
+    type: 'assign',
+    pairs: ids.map((id) => ({ taskId: taskId(id), nodeId: nodeId('n') })),
+  });
+}
 
 const force = (id: string) => ({ ...cancel(id), force: true }) as const;
 
@@ -329,6 +343,15 @@ export const RULE_STORIES: Partial<Record<Rule, Record<string, () => unknown>>> 
       const run = { type: 'exec', argv: ['x'.repeat(100_000)] } as const;
       new RetryStory().accepts(add(array('a', 25, { run }))).accepts(cancel('a'));
     },
+  },
+
+  sharedGroups: {
+    concurrency: () => assignToSharer(setQueue('shop', { perGroup: { concurrency: 1 } })),
+    rate: () =>
+      assignToSharer(
+        setQueue('shop', { perGroup: { rateLimit: { max: 9, per: 1000, burst: 9 } } }),
+      ),
+    pause: () => assignToSharer({ type: 'pauseGroup', queue: 'shop', group: 'acme' }),
   },
 
   tokenRotation: {

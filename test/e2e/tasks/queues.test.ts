@@ -118,6 +118,14 @@ t.test('resume names the paused queue whose limit still holds the tasks back', a
   await client.submit('receipt', null, { queue: 'receipts', group: 'acme' });
   t.match(await resume(), { code: 0, stdout });
   t.match(await resume('--group', 'acme'), { stdout: /^held back by +queue ses is paused$/m });
+
+  t.match(await cluster.cli('queues', 'ses'), {
+    stdout:
+      /^in use +0 of 1 running, 1 waiting$.*^SHARER .*^receipts +0 +0 +1 .*queue ses is paused$/ms,
+  });
+  const paused = await cluster.cli('queues', 'pause', 'ses', '--group', 'acme');
+  t.match(paused, { code: 0, stdout: /^backlog +1$/m, stderr: '' });
+  t.match(await resume('--group', 'acme'), { stdout: /^state +paused in queue ses$/m });
 });
 
 t.test('lists have pages, and metrics have bounded labels', async (t) => {

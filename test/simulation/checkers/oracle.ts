@@ -190,7 +190,7 @@ export class Oracle {
     this.versions.batch(block, outcomes, this.state);
     this.rollouts.batch(block, outcomes, this.state);
     this.repeats.batch(block, outcomes, this.state);
-    this.queues.batch(block, outcomes);
+    this.queues.batch(block, outcomes, this.state);
     this.prefetch.batch(block, outcomes, this.state, this.finished);
     this.schedules.block(block, outcomes, entry.index);
     this.asked.block(...plain, entry.index);

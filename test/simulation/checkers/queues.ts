@@ -2,7 +2,9 @@ import type { CommandBatch, Outcome } from '../../../src/model/command.ts';
 import type { Event } from '../../../src/model/event.ts';
 import { type QueuePatch, queueOf } from '../../../src/model/queue.ts';
 import type { TaskSpec } from '../../../src/model/task.ts';
+import type { Versioned } from '../../../src/model/versions.ts';
 import { fail } from '../../support/simulated/failure.ts';
+import { SharedGroupChecker } from './shared-groups.ts';
 
 /** A queue, or one of its groups. */
 interface Account {
@@ -18,17 +20,19 @@ interface Account {
  * the counters of the state. Settings must be replaced as a whole, by a command with an actor.
  */
 export class QueueChecker {
-  readonly stats = { atConcurrency: 0, atRate: 0, ordered: 0, shared: 0 };
+  readonly stats = { atConcurrency: 0, atRate: 0, ordered: 0, shared: 0, sharedGroups: 0 };
   readonly #specs = new Map<string, TaskSpec>();
   readonly #settings = new Map<string, QueuePatch>();
   /** By queue, then by group; null for the whole queue. */
   readonly #accounts = new Map<string, Map<string | null, Account>>();
   /** The settings of this batch that no event has announced yet. */
   readonly #upcoming: QueuePatch[] = [];
+  readonly #sharedGroups = new SharedGroupChecker(this.#settings);
   #nowMs = 0;
 
   /** Called before the events of the batch. */
-  batch({ at, commands }: CommandBatch, outcomes: readonly Outcome[]): void {
+  batch({ at, commands }: CommandBatch, outcomes: readonly Outcome[], state: Versioned): void {
+    this.#sharedGroups.batch(state);
     this.#nowMs = Math.max(this.#nowMs, at);
     commands.forEach((command, index) => {
       const outcome = outcomes[index] as Outcome;
@@ -41,7 +45,9 @@ export class QueueChecker {
     });
   }
 
-  event({ kind, action, id, before, after }: Event): void {
+  event(event: Event): void {
+    const { kind, action, id, before, after } = event;
+    this.#sharedGroups.event(event);
     if (action === 'upsertQueue') this.#configure(id, this.#upcoming.shift() as QueuePatch);
     if (action === 'resetQueue') this.#configure(id, {});
 
@@ -57,7 +63,7 @@ export class QueueChecker {
     }
   }
 
-  #start(spec: TaskSpec, group: string | null, { active, unfinished, starts }: Account): void {
+  #start(spec: TaskSpec, group: string | null, { active, unfinished }: Account): void {
     const settings = this.#settings.get(queueOf(spec));
     const subject = `${spec.id} starts in ${queueOf(spec)}, group ${group},`;
 
@@ -69,7 +75,8 @@ export class QueueChecker {
 
     active.add(spec.id);
     if (group !== null) {
-      this.#charge(subject, getLimits(settings, group), active.size, starts);
+      for (const owner of this.#sharedGroups.start(subject, queueOf(spec), group))
+        this.#chargeGroup(`${subject} under the limit of ${owner},`, owner, group);
       return;
     }
 
@@ -77,6 +84,18 @@ export class QueueChecker {
     if (settings?.limitedBy == null) return;
     this.#chargeQueue(`${subject} under the limit of ${settings.limitedBy},`, settings.limitedBy);
     this.stats.shared++;
+  }
+
+  #chargeGroup(subject: string, owner: string, group: string): void {
+    const counted = this.#sharedGroups.listCounted(owner);
+    const active = counted.reduce(
+      (sum, name) => sum + this.#getAccount(name, group).active.size,
+      0,
+    );
+    const limits = getLimits(this.#settings.get(owner), group);
+    this.#charge(subject, limits, active, this.#getAccount(owner, group).starts);
+    if (counted.length > 1 && (limits.concurrency ?? limits.rateLimit) != null)
+      this.stats.sharedGroups++;
   }
 
   /** The limits of a queue count its own attempts, and those of the queues that name it. */

@@ -13,12 +13,18 @@ import {
   QUEUE_BYTES,
 } from '../../../src/cluster/state/sizes.ts';
 import type { ClusterState } from '../../../src/cluster/state/state.ts';
-import { QUEUE_SETTINGS, schedulingQueueOf } from '../../../src/model/queue.ts';
+import {
+  getGroupLimits,
+  hasLimit,
+  QUEUE_SETTINGS,
+  schedulingQueueOf,
+} from '../../../src/model/queue.ts';
 import { isStepRetry } from '../../../src/model/steps/stored-history.ts';
 import { groupSeqOf, type Task } from '../../../src/model/task.ts';
 import { awaitsRetry } from '../../../src/model/tasks/attempts.ts';
 import { invariant } from '../../../src/model/util/invariant.ts';
 import { addToSum } from '../../../src/model/util/multimap.ts';
+import { hasRule } from '../../../src/model/versions.ts';
 import { createCauseContext } from '../../../src/scheduler/explain/pending-reason.ts';
 
 /** Compares the counts and indexes of queues and groups with a scan of all tasks. */
@@ -53,6 +59,12 @@ export function checkNamedQueues(state: ClusterState): void {
 const same = (rule: string, actual: number, expected: number): void =>
   invariant(actual === expected, rule, actual, expected);
 
+const findLimiter = (state: ClusterState, queue: QueueEntry): QueueEntry | null =>
+  hasRule(state, 'sharedGroups') ? queue.limiter : null;
+
+const isPaused = (state: ClusterState, queue: QueueEntry, group: string): boolean =>
+  [queue, findLimiter(state, queue)].some((each) => each?.groups.get(group)?.pausedAt != null);
+
 function checkQueue(state: ClusterState, queue: QueueEntry, tasks: readonly Task[]): void {
   const counts = { pending: 0, assigned: 0, running: 0, scheduled: 0, backoff: 0, suspended: 0 };
   let [slots, due, grouped, oldestAt] = [0, 0, 0, Number.POSITIVE_INFINITY];
@@ -65,7 +77,7 @@ function checkQueue(state: ClusterState, queue: QueueEntry, tasks: readonly Task
     else if (queued === 'delayed') counts[delayReason(task)]++;
     else if (queued !== 'blocked') {
       due++;
-      if (queue.groups.get(task.own.group)?.pausedAt != null) paused++;
+      if (isPaused(state, queue, task.own.group)) paused++;
       else oldestAt = Math.min(oldestAt, dueSinceMs(state.queues, task));
     }
   }
@@ -77,7 +89,9 @@ function checkQueue(state: ClusterState, queue: QueueEntry, tasks: readonly Task
   same('a queue counts its slots', queue.slots, slots);
   same('a queue counts its due tasks', queue.due.size, due);
   same('a queue counts the due tasks of paused groups', queue.due.paused, paused);
-  const pausedGroups = [...queue.groups.values()].filter(({ pausedAt }) => pausedAt !== null);
+  const pausedGroups = [...queue.groups.values()].filter(({ name }) =>
+    isPaused(state, queue, name),
+  );
   same('a queue counts its paused groups', queue.pausedGroups.size, pausedGroups.length);
   same(
     'a queue knows its longest wait',
@@ -85,7 +99,7 @@ function checkQueue(state: ClusterState, queue: QueueEntry, tasks: readonly Task
     Math.floor(oldestAt / 1000),
   );
   invariant(
-    tasks.length + pausedGroups.length > 0 ||
+    tasks.length + queue.groups.size > 0 ||
       queue.settings !== QUEUE_SETTINGS ||
       queue.sharing !== null ||
       queue.heldUntil > state.nowMs,
@@ -106,6 +120,7 @@ function checkQueue(state: ClusterState, queue: QueueEntry, tasks: readonly Task
 
   for (const group of queue.groups.values()) {
     grouped -= checkGroup(state, group);
+    checkGroupSharing(state, group);
     for (const lane of group.lanes.values()) {
       held += lane.held;
       if (lane.heapIndex >= 0) open++;
@@ -138,6 +153,27 @@ function checkSharing({ queues }: ClusterState, queue: QueueEntry): void {
   same('a limiter has only its sharers', sharing.sharers.size, sharers.length);
   const active = sharers.reduce((sum, { counts }) => sum + counts.assigned + counts.running, 0);
   same('a limiter counts the attempts of its sharers', sharing.active, active);
+}
+
+function checkGroupSharing(state: ClusterState, group: GroupEntry): void {
+  const { queue, name, limiter, sharing } = group;
+  const owner = findLimiter(state, queue);
+  const shared = owner?.groups.get(name);
+  const isShared =
+    owner !== null && (hasLimit(getGroupLimits(owner.settings, name)) || shared?.pausedAt != null);
+  invariant(limiter === (isShared ? shared : null), 'a group is linked while it is shared', name);
+
+  const sharers = [...(queue.sharing?.sharers ?? [])]
+    .flatMap(({ groups }) => groups.get(name) ?? [])
+    .filter((other) => other.limiter === group);
+  invariant(
+    sharers.length > 0 === (sharing !== null),
+    'only a group with sharers counts them',
+    name,
+  );
+  same('a group has only its sharers', sharing?.sharers.length ?? 0, sharers.length);
+  const active = sharers.reduce((sum, sharer) => sum + sharer.active, 0);
+  same('a group counts the attempts of its sharers', sharing?.active ?? 0, active);
 }
 
 function checkRetrying(
@@ -208,8 +244,9 @@ function checkGroup({ queues, nowMs }: ClusterState, group: GroupEntry): number 
     tasks.filter((task) => task.status.state !== 'pending').length,
   );
   invariant(
-    (tasks.length === 0 && group.pausedAt === null) === (group.timers === queues.idleGroups),
-    'only a group without tasks and without a pause will be dropped',
+    (tasks.length === 0 && group.pausedAt === null && group.sharing === null) ===
+      (group.timers === queues.idleGroups),
+    'only a group without tasks, a pause and sharers will be dropped',
     group.name,
   );
 

@@ -30,14 +30,16 @@ export const formatGroups = (groups: readonly GroupView[]): string =>
     column('OCCUPIED BY', formatBlocker),
   ]);
 
+function formatState({ pausedAt, bottleneck }: GroupView): string {
+  if (pausedAt !== undefined) return `paused since ${formatTime(pausedAt)}`;
+  return bottleneck?.code === 'paused' && bottleneck.limitedBy ? bottleneck.detail : 'active';
+}
+
 export function formatGroup(group: GroupView): string {
   const { detail = '-', taskId } = group.bottleneck ?? {};
   return formatFields([
     ['group', formatName(group)],
-    [
-      'state',
-      group.pausedAt === undefined ? 'active' : `paused since ${formatTime(group.pausedAt)}`,
-    ],
+    ['state', formatState(group)],
     ['running', formatCount(group.running)],
     ['pending', formatCount(group.pending)],
     ['backlog', formatCount(group.backlog)],

@@ -4,6 +4,7 @@ import type { ClusterTime } from '../../../model/time.ts';
 import type { GroupEntry } from '../../state/entries.ts';
 import { getOrCreateGroup, holdGroup, markGroup } from '../../state/queues/groups.ts';
 import { ALL_SERVICES, ALL_TASKS } from '../../state/queues/paused.ts';
+import { relinkGroups } from '../../state/queues/shared-groups.ts';
 import { checkQueueCount, getOrCreateQueue, markQueue } from '../../state/queues/table.ts';
 import { setGroupPause } from '../../state/queues/waiting-tasks.ts';
 import { groupBytes, QUEUE_BYTES } from '../../state/sizes.ts';
@@ -78,7 +79,9 @@ function checkGroupPause(state: ClusterState, command: CommandOf<'pauseGroup'>):
   const queue = state.queues.byName.get(command.queue);
   const group = queue?.groups.get(command.group);
   if (group?.pausedAt != null) return null;
-  if ((queue?.pausedGroups.size ?? 0) >= MAX_PAUSED_GROUPS)
+  // The groups that only their limiters pause count towards the maximum of the shared queue.
+  const paused = [...(queue?.pausedGroups ?? [])].filter(({ pausedAt }) => pausedAt !== null);
+  if (paused.length >= MAX_PAUSED_GROUPS)
     return { code: 'tooManyPausedGroups', queue: command.queue };
 
   // A group that has tasks needs no further memory. So an operator can still pause the tenant who
@@ -108,6 +111,8 @@ function changeGroupPause(
 ): void {
   setGroupPause(queues, group, pausedAt);
   markGroup(queues, group);
+  for (const sharer of group.queue.sharing?.sharers ?? [])
+    relinkGroups(queues, sharer, [group.name]);
 
   const queue = group.queue.name;
   const [before, after] = pausedAt === null ? ['paused', 'active'] : ['active', 'paused'];

@@ -20,6 +20,7 @@ import { hasDefaults, sameFields } from '../../codec/fields.ts';
 import type { QueueEntry } from '../../state/entries.ts';
 import { joinGroup, leaveGroup, setGroupBucket, touchGroup } from '../../state/queues/groups.ts';
 import { removeHalt } from '../../state/queues/ordered-groups.ts';
+import { relinkGroups } from '../../state/queues/shared-groups.ts';
 import {
   checkQueueCount,
   getOrCreateQueue,
@@ -205,6 +206,10 @@ function setSettings(
     setGroupBucket(queues, group, convertBucket(group.bucket, from, to, nowMs));
     touchGroup(queues, group);
   }
+
+  if (before.limitedBy !== next.limitedBy) relinkGroups(queues, queue, queue.groups.keys());
+  for (const sharer of queue.sharing?.sharers ?? [])
+    relinkGroups(queues, sharer, listAffectedGroups(sharer, before, next));
 }
 
 /** The names of the groups whose limits may differ between the two settings. */

@@ -18,7 +18,9 @@
 
 import { MAX_WAIT_IN_SLOT_MS } from '../../../model/steps/history.ts';
 import type { OpenWait } from '../../../model/steps/stored-history.ts';
-import { groupOpensAt, toGroupId, touchGroup } from '../../state/queues/groups.ts';
+import type { ClusterTime } from '../../../model/time.ts';
+import type { GroupEntry } from '../../state/entries.ts';
+import { groupOpensAt, groupRateOpensAt, toGroupId } from '../../state/queues/groups.ts';
 import { chargeShare } from '../../state/queues/shared-limits.ts';
 import { chargeRateLimits, queueOpensAt } from '../../state/queues/table.ts';
 import type { ClusterState, TaskEntry } from '../../state/state.ts';
@@ -42,8 +44,14 @@ export function findClosedLimit({ nowMs }: ClusterState, { schedulingClass, lane
   if (opensAt <= nowMs) return null;
 
   const isOfGroup = lane !== null && opensAt > queueOpensAt(queue);
-  const id = isOfGroup ? toGroupId(own.name, lane.group.name) : queue.name;
+  const id = isOfGroup ? nameGroupLine(lane.group, opensAt) : queue.name;
   return { id, opensAt, isLong: opensAt > nowMs + MAX_WAIT_IN_SLOT_MS };
+}
+
+/** The sharers of a group's rate limit wait in one line, so that none of them is starved. */
+function nameGroupLine({ queue, name, limiter }: GroupEntry, opensAt: ClusterTime): string {
+  const isShared = limiter !== null && groupRateOpensAt(limiter) === opensAt;
+  return isShared ? `${toGroupId(limiter.queue.name, name)} shared` : toGroupId(queue.name, name);
 }
 
 /**
@@ -59,7 +67,7 @@ export function admitRetry(
   task: TaskEntry,
   wait: OpenWait,
 ): 'admitted' | 'waiting' | 'held' {
-  const { histories, queues, nowMs } = state;
+  const { histories, nowMs } = state;
   const { nodeId, revocation } = task.status;
   // Limits apply only to a backoff that counts towards them (`isPaced`), while its task is on a
   // node.
@@ -69,7 +77,6 @@ export function admitRetry(
   if (limit === null) {
     chargeRateLimits(state, task);
     chargeShare(task, 'stepRetry');
-    if (task.lane !== null) touchGroup(queues, task.lane.group);
     return 'admitted';
   }
 

@@ -33,5 +33,17 @@ function findAllowance(
 export const findQueueAllowance = (queue: QueueEntry, nowMs: ClusterTime): Allowance =>
   findAllowance(queue.settings, { active: countActive(queue), bucket: queue.bucket }, nowMs);
 
-export const findGroupAllowance = (group: GroupEntry, nowMs: ClusterTime): Allowance =>
-  findAllowance(getGroupLimits(group.queue.settings, group.name), group, nowMs);
+export interface GroupAllowance extends Allowance {
+  /** The group that has the limit, which is either the group itself or its limiter. */
+  readonly owner: GroupEntry;
+}
+
+/** The attempts of the group's sharers count too, and so do the limits of its limiter. */
+export function findGroupAllowance(group: GroupEntry, nowMs: ClusterTime): GroupAllowance {
+  const limits = getGroupLimits(group.queue.settings, group.name);
+  const used = { active: countActive(group), bucket: group.bucket };
+  const { starts, limit } = findAllowance(limits, used, nowMs);
+
+  const shared = group.limiter && findGroupAllowance(group.limiter, nowMs);
+  return shared !== null && shared.starts < starts ? shared : { starts, limit, owner: group };
+}

@@ -4,8 +4,9 @@
  */
 
 import type { ClusterTime } from '../../../model/time.ts';
+import { addToSum } from '../../../model/util/multimap.ts';
 import type { GroupEntry, QueueEntry } from '../../state/entries.ts';
-import { isQueuePaused } from '../../state/queues/shared-limits.ts';
+import { findSharedGroup, isQueuePaused } from '../../state/queues/shared-limits.ts';
 import { firstUngrouped } from '../../state/queues/start-order.ts';
 import type { ClusterState } from '../../state/state.ts';
 import { findGroupAllowance, findQueueAllowance } from './allowance.ts';
@@ -20,10 +21,14 @@ interface Claim {
   granted: number;
 }
 
+/** How many of the starts that each shared group allows have been counted for a queue. */
+type ClaimedStarts = Map<GroupEntry, number>;
+
 /** The demand of each queue, by name. */
 export function countDemands(state: ClusterState, nowMs: ClusterTime): Map<string, number> {
   const demands = new Map<string, number>();
   const claims: Claim[] = [];
+  const claimed: ClaimedStarts = new Map();
   for (const queue of state.queues.byName.values()) {
     const { name, active, due } = queue;
     demands.set(name, active);
@@ -31,7 +36,8 @@ export function countDemands(state: ClusterState, nowMs: ClusterTime): Map<strin
 
     // A backlog without a running task needs a node as soon as its limits allow a start.
     const granted = active === 0 ? 1 : 0;
-    claims.push({ queue, wanted: Math.max(0, countWanted(queue, nowMs) - granted), granted });
+    const wanted = Math.max(0, countWanted(queue, claimed, nowMs) - granted);
+    claims.push({ queue, wanted, granted });
   }
 
   for (const [limiter, rivals] of Map.groupBy(claims, ({ queue }) => queue.limiter ?? queue)) {
@@ -45,9 +51,11 @@ const countOwnStarts = (queue: QueueEntry, nowMs: ClusterTime): number =>
   queue.heldUntil > nowMs ? 0 : findQueueAllowance(queue, nowMs).starts;
 
 /** How many tasks the queue could start if it shared no limit. */
-function countWanted(queue: QueueEntry, nowMs: ClusterTime): number {
+function countWanted(queue: QueueEntry, claimed: ClaimedStarts, nowMs: ClusterTime): number {
   const allowed = countOwnStarts(queue, nowMs);
-  return allowed === 0 ? 0 : Math.min(allowed, queue.due.size - countHeldByGroups(queue, nowMs));
+  return allowed === 0
+    ? 0
+    : Math.min(allowed, queue.due.size - countHeldByGroups(queue, claimed, nowMs));
 }
 
 /** Grants the starts as the scheduler would: by priority first, and then by weight. */
@@ -80,7 +88,11 @@ function getTopPriority({ classes }: QueueEntry): number {
 }
 
 /** The due tasks that their groups would still hold back after all allowed starts. */
-function countHeldByGroups({ classes, settings }: QueueEntry, nowMs: ClusterTime): number {
+function countHeldByGroups(
+  { classes, settings }: QueueEntry,
+  claimed: ClaimedStarts,
+  nowMs: ClusterTime,
+): number {
   let held = 0;
   const open = new Set<GroupEntry>();
   for (const { heldByGroup, openLanes } of classes) {
@@ -91,7 +103,15 @@ function countHeldByGroups({ classes, settings }: QueueEntry, nowMs: ClusterTime
       open.add(group);
   }
 
-  for (const group of open)
-    held += Math.max(0, group.due - findGroupAllowance(group, nowMs).starts);
+  for (const group of open) {
+    let starts = Math.min(group.due, findGroupAllowance(group, nowMs).starts);
+    const shared = findSharedGroup(group);
+    if (shared !== null) {
+      const left = findGroupAllowance(shared, nowMs).starts - (claimed.get(shared) ?? 0);
+      starts = Math.min(starts, left);
+      addToSum(claimed, shared, starts);
+    }
+    held += group.due - starts;
+  }
   return held;
 }

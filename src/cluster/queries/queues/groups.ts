@@ -3,9 +3,11 @@
  * *lane* of due tasks for each scheduling class.
  */
 
+import { inScope, type Scope } from '../../../model/access/scope.ts';
 import type { Task } from '../../../model/task.ts';
 import type { ClusterTime } from '../../../model/time.ts';
 import type { GroupEntry, QueueEntry } from '../../state/entries.ts';
+import { isGroupPaused } from '../../state/queues/groups.ts';
 import { dueSinceMs } from '../../state/queues/waiting-tasks.ts';
 import type { ClusterState } from '../../state/state.ts';
 
@@ -17,7 +19,7 @@ export const MAX_SEARCHED_TASKS = 1000;
  * this looks at only `maxTasks` tasks from the tops of the group's heaps, where the tasks with the
  * earliest places are.
  */
-export function findLongestWait(
+function findLongestWait(
   { queues }: ClusterState,
   { lanes }: GroupEntry,
   nowMs: ClusterTime,
@@ -31,6 +33,32 @@ export function findLongestWait(
       oldestAt = Math.min(oldestAt, dueSinceMs(queues, items[index] as Task));
   }
   return Math.round(nowMs - oldestAt);
+}
+
+/** The figures of a group, together with those of its sharers in a scope. */
+export function sumGroupFigures(
+  state: ClusterState,
+  group: GroupEntry | undefined,
+  scope: Scope,
+  nowMs: ClusterTime,
+  maxTasks = MAX_SEARCHED_TASKS,
+) {
+  const sum = { running: 0, pending: 0, backlog: 0, retrying: 0, oldestDueAgeMs: 0 };
+  for (const part of group === undefined ? [] : [group, ...(group.sharing?.sharers ?? [])]) {
+    const { queue, name, active, due, lanes } = part;
+    if (!inScope(scope, queue.name)) continue;
+
+    sum.running += active;
+    sum.pending -= active;
+    for (const { tasks } of lanes.values()) sum.pending += tasks;
+    sum.backlog += due;
+    sum.retrying += queue.retryingByGroup.get(name) ?? 0;
+    sum.oldestDueAgeMs = Math.max(
+      sum.oldestDueAgeMs,
+      findLongestWait(state, part, nowMs, maxTasks),
+    );
+  }
+  return sum;
 }
 
 /** `heldGroups` begins with the groups that have been held for longest, so a few are enough. */
@@ -48,7 +76,7 @@ export function findMostHeldGroup(
   let longestMs = -1;
   let visited = 0;
   for (const group of heldGroups) {
-    if (group.pausedAt !== null) continue;
+    if (isGroupPaused(group)) continue;
     const waitMs = findLongestWait(state, group, nowMs, SAMPLE.tasks);
     if (waitMs > longestMs && group.name !== '') {
       found = group;

@@ -122,11 +122,11 @@ function findTightestLimit(
   }
 
   if (group !== null) {
-    const { starts, limit } = findGroupAllowance(group, nowMs);
+    const { starts, limit, owner } = findGroupAllowance(group, nowMs);
     // The open groups divide the room, so 1,000 groups that may each start one task need 1,000 slots.
     const ofAllGroups = starts * Math.max(1, openLanes.items.length);
     if (starts <= group.due)
-      limits.push({ starts: ofAllGroups, cause: causeOf('limit', nameGroupLimit(group, limit)) });
+      limits.push({ starts: ofAllGroups, cause: causeOf('limit', nameGroupLimit(owner, limit)) });
   }
 
   if (nodes.limitsHandler(schedulingClass)) {
@@ -226,7 +226,7 @@ function mayGroupsBind(
   const lanes = openLanes.items.length;
   return (
     lanes > 0 &&
-    hasGroupLimits(queueEntry.settings) &&
+    [queueEntry, queueEntry.limiter].some((queue) => queue && hasGroupLimits(queue.settings)) &&
     findQueueBlocker(state, queueEntry, nowMs) === null &&
     lanes <= nodes.findRoom(schedulingClass).starts
   );

@@ -12,7 +12,7 @@
  * - Closed: A pause, a halt, a postponement, the group's order or a limit keeps its tasks from
  *   starting. Those tasks cost a scheduling pass nothing.
  * - Idle: The group has no tasks. It is dropped once its rate bucket and its postponement have run
- *   out, unless it is paused.
+ *   out, unless it is paused or has sharers (shared-groups.ts).
  *
  * Among tasks of equal priority, the group with the lowest *turn* is next, and starting a task
  * sends its group to the end. A group that had nothing due goes first, as in fq_codel (RFC 8290).
@@ -36,6 +36,7 @@ import {
 import { rateOpensAt, rateRecoversAt } from '../../../model/queues/rate-limit.ts';
 import { groupSeqOf, placeOf, type Task } from '../../../model/task.ts';
 import type { ClusterTime } from '../../../model/time.ts';
+import { must } from '../../../model/util/invariant.ts';
 import type {
   GroupEntry,
   GroupTurn,
@@ -48,6 +49,7 @@ import type {
 } from '../entries.ts';
 import { bucketBytes, groupBytes, LANE_BYTES } from '../sizes.ts';
 import { Heap, setHeapIndex } from '../util/heap.ts';
+import { countActive, findSharedGroup, sharesGroup } from './shared-limits.ts';
 
 export const ranksFirst = (a: TurnRank, b: TurnRank): boolean =>
   (b.priority - a.priority || a.turn - b.turn || a.queuedSeq - b.queuedSeq) < 0;
@@ -118,6 +120,8 @@ export function getOrCreateGroup(queues: Queues, queue: QueueEntry, name: string
       bucket: null,
       heldUntil: 0,
       pausedAt: null,
+      limiter: null,
+      sharing: null,
       turn: 0,
       due: 0,
       isBusy: false,
@@ -132,10 +136,39 @@ export function getOrCreateGroup(queues: Queues, queue: QueueEntry, name: string
     };
     queue.groups.set(name, group);
     queues.bytes += groupBytes(name);
+    linkGroup(queues, group);
+    if (isGroupPaused(group)) queue.pausedGroups.add(group);
   }
 
   touchGroup(queues, group);
   return group;
+}
+
+/** Gives the group the limiter that it should have. Its running attempts move with it. */
+export function linkGroup(queues: Queues, group: GroupEntry): void {
+  const { limiter: owner } = group.queue;
+  const isShared = owner !== null && sharesGroup(queues, owner, group.name);
+  const limiter = isShared ? getOrCreateGroup(queues, owner, group.name) : null;
+  if (group.limiter === limiter) return;
+
+  unlinkGroup(queues, group);
+  if (limiter === null) return;
+  group.limiter = limiter;
+  limiter.sharing ??= { sharers: [], active: 0, shares: null, openedAtTurn: null };
+  limiter.sharing.sharers.push(group);
+  limiter.sharing.active += group.active;
+}
+
+function unlinkGroup(queues: Queues, group: GroupEntry): void {
+  const { limiter } = group;
+  if (limiter === null) return;
+
+  const sharing = must(limiter.sharing, 'a limiter knows its sharers');
+  sharing.sharers.splice(sharing.sharers.indexOf(group), 1);
+  sharing.active -= group.active;
+  if (sharing.sharers.length === 0) limiter.sharing = null;
+  group.limiter = null;
+  touchGroup(queues, limiter);
 }
 
 /** Schedules `settleGroup` for the end of the batch. */
@@ -264,20 +297,28 @@ function link(group: GroupEntry, previous: TaskEntry | null, next: TaskEntry | n
   else next.previous = previous;
 }
 
+/** Whether the group or its limiter is paused. */
+export const isGroupPaused = ({ pausedAt, limiter }: GroupEntry): boolean =>
+  pausedAt !== null || (limiter !== null && limiter.pausedAt !== null);
+
 export const isInPausedGroup = ({ lane }: TaskEntry): boolean =>
-  lane !== null && lane.group.pausedAt !== null;
+  lane !== null && isGroupPaused(lane.group);
 
 /** The pause, hold or setting that keeps the group from starting a task now, or null. */
 export function findGroupLimit(group: GroupEntry, nowMs: ClusterTime) {
-  const { queue, name, active, bucket } = group;
-  const { ordered } = queue.settings;
-  const { concurrency, rateLimit } = getGroupLimits(queue.settings, name);
-  if (group.pausedAt !== null) return 'groupPaused';
+  const { queue, active, limiter } = group;
+  if (isGroupPaused(group)) return 'groupPaused';
   if (findHalt(group, group.first) !== null) return 'halted';
   if (group.heldUntil > nowMs) return 'groupPostponed';
-  if (ordered && active > 0) return 'ordered';
-  if (concurrency !== null && active >= concurrency) return nameGroupLimit(group, 'concurrency');
-  return rateOpensAt(bucket, rateLimit) > nowMs ? nameGroupLimit(group, 'rateLimit') : null;
+  if (queue.settings.ordered && active > 0) return 'ordered';
+  return findReachedLimit(group, nowMs) ?? (limiter && findReachedLimit(limiter, nowMs));
+}
+
+function findReachedLimit(group: GroupEntry, nowMs: ClusterTime) {
+  const { concurrency, rateLimit } = getGroupLimits(group.queue.settings, group.name);
+  if (concurrency !== null && countActive(group) >= concurrency)
+    return nameGroupLimit(group, 'concurrency');
+  return rateOpensAt(group.bucket, rateLimit) > nowMs ? nameGroupLimit(group, 'rateLimit') : null;
 }
 
 /** The setting from which the group has this limit. */
@@ -292,9 +333,29 @@ export function nameGroupLimit({ queue, name }: GroupEntry, limit: keyof StartLi
 export const isStopped = (limit: ReturnType<typeof findGroupLimit>): boolean =>
   limit === 'groupPaused' || limit === 'halted' || limit === 'groupPostponed';
 
-/** When the group's hold and rate limit allow a start. */
-export const groupOpensAt = ({ queue, name, bucket, heldUntil }: GroupEntry): ClusterTime =>
-  Math.max(heldUntil, rateOpensAt(bucket, getGroupLimits(queue.settings, name).rateLimit));
+/** When the group's own rate limit allows a start. */
+export const groupRateOpensAt = ({ queue, name, bucket }: GroupEntry): ClusterTime =>
+  rateOpensAt(bucket, getGroupLimits(queue.settings, name).rateLimit);
+
+/** When the group's hold, its rate limit and that of its limiter allow a start. */
+export function groupOpensAt(group: GroupEntry): ClusterTime {
+  const sharedOpensAt = group.limiter === null ? 0 : groupRateOpensAt(group.limiter);
+  return Math.max(group.heldUntil, groupRateOpensAt(group), sharedOpensAt);
+}
+
+/** Settles the groups that have changed, and their sharers. Returns whether any can start a task. */
+export function settleTouchedGroups(queues: Queues, nowMs: ClusterTime): boolean {
+  let opened = false;
+  // The loop also visits the groups that are touched while it runs.
+  for (const group of queues.touchedGroups) {
+    if (group.sharing !== null) {
+      for (const sharer of group.sharing.sharers) touchGroup(queues, sharer);
+    }
+    if (settleGroup(queues, group, nowMs)) opened = true;
+  }
+  queues.touchedGroups.length = 0;
+  return opened;
+}
 
 /** Updates the lanes and the timer of a changed group. Returns whether it can start a task. */
 export function settleGroup(queues: Queues, group: GroupEntry, nowMs: ClusterTime): boolean {
@@ -309,6 +370,12 @@ export function settleGroup(queues: Queues, group: GroupEntry, nowMs: ClusterTim
   const opensAt = groupOpensAt(group);
   setTimer(group, opensAt > nowMs ? queues.throttledGroups : null, opensAt);
 
+  const shared = findSharedGroup(group);
+  if (shared?.sharing) {
+    const isOpen = findReachedLimit(shared, nowMs) === null;
+    shared.sharing.openedAtTurn = isOpen ? (shared.sharing.openedAtTurn ?? queues.turn) : null;
+  }
+
   return settleLanes(queues, group, nowMs);
 }
 
@@ -319,7 +386,7 @@ function settleIdleGroup(queues: Queues, group: GroupEntry): void {
   const { rateLimit } = getGroupLimits(settings, group.name);
   const recoversAt = rateRecoversAt(bucket, rateLimit);
   // The pause must also hold the tasks that the group gets later, so no timer may drop the group.
-  if (group.pausedAt !== null) setTimer(group, null, 0);
+  if (group.pausedAt !== null || group.sharing !== null) setTimer(group, null, 0);
   else if (bucket === null && heldUntil === 0) dropGroup(queues, group);
   else setTimer(group, queues.idleGroups, Math.max(heldUntil, recoversAt));
 }
@@ -385,7 +452,9 @@ export function dropGroup(queues: Queues, group: GroupEntry): void {
   const { queue, name } = group;
   setTimer(group, null, 0);
   if (toGroupRecord(group) !== null) queues.dirtyGroups.set(toGroupId(queue.name, name), null);
+  unlinkGroup(queues, group);
   queue.groups.delete(name);
+  queue.pausedGroups.delete(group);
   queues.bytes -= groupBytes(name) + bucketBytes(group.bucket);
   if (queue.groups.size === 0) queues.touched.add(queue);
 }

@@ -119,8 +119,10 @@ function findReachedLimit(queue: QueueEntry, nowMs: ClusterTime): StartBlocker |
 }
 
 export interface SpentQuota {
-  /** The queue whose quota is spent, or null for the quota of the task's group. */
-  readonly queue: QueueEntry | null;
+  /** The queue whose settings have the quota. */
+  readonly queue: QueueEntry;
+  /** Whether it is the quota of the task's group, and not of the whole queue. */
+  readonly isOfGroup: boolean;
   readonly until: ClusterTime;
 }
 
@@ -128,7 +130,9 @@ export interface SpentQuota {
 export function findSpentQueueQuota(queue: QueueEntry, nowMs: ClusterTime): SpentQuota | null {
   const until = quotaSpentUntil(queue.bucket, queue.settings.rateLimit, nowMs);
   const shared = queue.limiter && findSpentQueueQuota(queue.limiter, nowMs);
-  return until !== null && until >= (shared?.until ?? 0) ? { queue, until } : shared;
+  return until !== null && until >= (shared?.until ?? 0)
+    ? { queue, isOfGroup: false, until }
+    : shared;
 }
 
 /** The spent quota that holds a pending task back for longest, or null. */
@@ -136,10 +140,14 @@ export function findSpentQuota(
   { schedulingClass: { queueEntry }, lane }: TaskEntry,
   nowMs: ClusterTime,
 ): SpentQuota | null {
-  const ofQueue = findSpentQueueQuota(queueEntry, nowMs);
-  if (lane === null) return ofQueue;
+  let longest = findSpentQueueQuota(queueEntry, nowMs);
+  for (const group of [lane?.group, lane?.group.limiter]) {
+    if (group == null) continue;
 
-  const { rateLimit } = getGroupLimits(queueEntry.settings, lane.group.name);
-  const until = quotaSpentUntil(lane.group.bucket, rateLimit, nowMs);
-  return until !== null && until > (ofQueue?.until ?? 0) ? { queue: null, until } : ofQueue;
+    const { queue, name, bucket } = group;
+    const until = quotaSpentUntil(bucket, getGroupLimits(queue.settings, name).rateLimit, nowMs);
+    if (until !== null && until > (longest?.until ?? 0))
+      longest = { queue, isOfGroup: true, until };
+  }
+  return longest;
 }

@@ -25,7 +25,7 @@ import { chargeStart, rateOpensAt } from '../../../model/queues/rate-limit.ts';
 import { FINISHED, type Resources, type TaskState } from '../../../model/task.ts';
 import { isJob, type TaskKind } from '../../../model/tasks/kind.ts';
 import type { ClusterTime } from '../../../model/time.ts';
-import type { QueueEntry, Queues, TaskEntry } from '../entries.ts';
+import type { GroupEntry, QueueEntry, Queues, TaskEntry } from '../entries.ts';
 import { QUEUE_BYTES } from '../sizes.ts';
 import {
   dropGroup,
@@ -34,6 +34,7 @@ import {
   newcomerTurn,
   setGroupBucket,
   settleGroup,
+  settleTouchedGroups,
   takeTurn,
   touchGroup,
 } from './groups.ts';
@@ -206,8 +207,13 @@ export function addQueueUsage(queues: Queues, task: TaskEntry, sign: 1 | -1): vo
   }
 
   if (lane === null) return;
-  lane.group.active += sign;
-  touchGroup(queues, lane.group);
+  const { group } = lane;
+  group.active += sign;
+  touchGroup(queues, group);
+  if (group.limiter?.sharing) {
+    group.limiter.sharing.active += sign;
+    touchGroup(queues, group.limiter);
+  }
 }
 
 /** Charges a new attempt, or the retry of a step, to the rate limits. Nothing refunds it. */
@@ -221,12 +227,15 @@ export function chargeRateLimits(
   if (queue.limiter !== null) chargeQueue(queues, queue.limiter, nowMs);
 
   if (lane === null) return;
-  const { group } = lane;
-  const groupLimit = getGroupLimits(queue.settings, group.name).rateLimit;
-  if (groupLimit !== null) {
-    const bucket = chargeStart(group.bucket, groupLimit, nowMs);
-    setGroupBucket(queues, group, bucket);
-  }
+  chargeGroup(queues, lane.group, nowMs);
+  if (lane.group.limiter !== null) chargeGroup(queues, lane.group.limiter, nowMs);
+}
+
+function chargeGroup(queues: Queues, group: GroupEntry, nowMs: ClusterTime): void {
+  const { rateLimit } = getGroupLimits(group.queue.settings, group.name);
+  if (rateLimit === null) return;
+  setGroupBucket(queues, group, chargeStart(group.bucket, rateLimit, nowMs));
+  touchGroup(queues, group);
 }
 
 function chargeQueue(queues: Queues, queue: QueueEntry, nowMs: ClusterTime): void {
@@ -272,17 +281,16 @@ function settleGroups(queues: Queues, nowMs: ClusterTime): boolean {
   const maxTimers = MAX_GROUP_TIMERS_PER_BATCH;
   const { touchedGroups, throttledGroups, idleGroups } = queues;
 
-  let opened = false;
-  for (const group of touchedGroups) {
-    if (settleGroup(queues, group, nowMs)) opened = true;
-  }
-  touchedGroups.length = 0;
+  let opened = settleTouchedGroups(queues, nowMs);
 
   for (let count = 0; count < maxTimers && isDue(throttledGroups.first, nowMs); count++) {
     if (settleGroup(queues, throttledGroups.first, nowMs)) opened = true;
   }
   for (let count = 0; count < maxTimers && isDue(idleGroups.first, nowMs); count++)
     dropGroup(queues, idleGroups.first);
+
+  // Dropping a group touches its limiter.
+  if (touchedGroups.length > 0 && settleTouchedGroups(queues, nowMs)) opened = true;
   return opened;
 }
 
@@ -291,7 +299,7 @@ function settleGroups(queues: Queues, nowMs: ClusterTime): boolean {
  * does on the replicas that have not restarted.
  */
 export function indexQueues(queues: Queues, nowMs: ClusterTime): void {
-  for (const group of queues.touchedGroups.splice(0)) settleGroup(queues, group, nowMs);
+  settleTouchedGroups(queues, nowMs);
   for (const queue of queues.touched) updateThrottle(queues, queue, nowMs);
   queues.touched.clear();
 }

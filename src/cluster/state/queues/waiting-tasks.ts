@@ -42,7 +42,14 @@ import type {
 import { classBytes } from '../sizes.ts';
 import { Heap, setHeapIndex } from '../util/heap.ts';
 import { StickyMap } from '../util/sticky-map.ts';
-import { countDue, isInPausedGroup, newcomerTurn, ranksFirst, touchGroup } from './groups.ts';
+import {
+  countDue,
+  isGroupPaused,
+  isInPausedGroup,
+  newcomerTurn,
+  ranksFirst,
+  touchGroup,
+} from './groups.ts';
 import { getOrCreateQueue } from './table.ts';
 
 /**
@@ -100,6 +107,7 @@ export const createQueues = (): Queues => ({
   internal: new Map(),
   bytes: 0,
   turn: 0,
+  sharesGroups: false,
   touched: new Set(),
   touchedGroups: [],
   throttled: new Heap<QueueEntry>((a, b) => a.wakeAt < b.wakeAt, setHeapIndex),
@@ -328,18 +336,26 @@ export function dequeue(queues: Queues, task: TaskEntry): void {
   if (isEmpty(queue) && priorityQueues.length > 1) priorityQueues.splice(index, 1);
 }
 
-/**
- * Pauses a group, or resumes it if `pausedAt` is null. It marks no record as changed. PERF: visits
- * each unfinished task of the group once, but moves none of them.
- */
+/** Pauses a group, or resumes it if `pausedAt` is null. It marks no record as changed. */
 export function setGroupPause(
   queues: Queues,
   group: GroupEntry,
   pausedAt: ClusterTime | null,
 ): void {
+  group.pausedAt = pausedAt;
+  updateGroupPause(queues, group);
+}
+
+/**
+ * Called after the pause of the group or of its limiter may have changed. PERF: visits each
+ * unfinished task of the group once, but moves none of them.
+ */
+export function updateGroupPause(queues: Queues, group: GroupEntry): void {
   const { due, pausedGroups } = group.queue;
-  const wasPaused = group.pausedAt !== null;
-  const isPaused = pausedAt !== null;
+  const wasPaused = pausedGroups.has(group);
+  const isPaused = isGroupPaused(group);
+  if (isPaused === wasPaused) return;
+
   for (let task = group.first; task !== null; task = task.next) {
     if (task.queued !== 'grouped' && task.queued !== 'quarantined') continue;
     const since = dueSinceMs(queues, task);
@@ -347,7 +363,6 @@ export function setGroupPause(
     due.add(since, isPaused);
   }
 
-  group.pausedAt = pausedAt;
   if (isPaused) pausedGroups.add(group);
   else pausedGroups.delete(group);
   touchGroup(queues, group);

@@ -79,7 +79,8 @@ function BottleneckAdvice({
   seesNodes,
 }: QueueProps & { readonly bottleneck: Bottleneck }) {
   const isQuotaSpent = quotaSpentUntil !== undefined;
-  const mayGroupQuotaBeSpent = code === 'perGroup' && isQuota(settings.perGroup.rateLimit);
+  const mayGroupQuotaBeSpent =
+    code === 'perGroup' && limitedBy === undefined && isQuota(settings.perGroup.rateLimit);
   const isOwnRate = code === 'rateLimit' && limitedBy === undefined;
   const rate = isOwnRate && !isQuotaSpent ? settings.rateLimit : null;
   // The limit allows `max` starts in `per` milliseconds.
@@ -124,21 +125,6 @@ const Starvation = ({ starvedBy }: { readonly starvedBy: StarvedBy }) => (
     <a href={linkTo(['queues', starvedBy.queue])}>Open queue {starvedBy.queue}</a> ·
   </>
 );
-
-/** The queues that name this queue in `limitedBy`. Nothing if there are none. */
-export const Sharers = ({ queue: { sharers } }: { readonly queue: QueueView }) =>
-  sharers === undefined ? null : (
-    <Section title="Queues that share this limit">
-      <p>The concurrency, rate limit, pause and postponement of this queue also apply to:</p>
-      <ul>
-        {sharers.map((name) => (
-          <li key={name}>
-            <a href={linkTo(['queues', name])}>{name}</a>
-          </li>
-        ))}
-      </ul>
-    </Section>
-  );
 
 const LATER_STATES = ['assigned', 'running', 'succeeded', 'failed', 'cancelled'] as const;
 

@@ -99,7 +99,7 @@ export function Groups({
       <ErrorMessage error={error} />
       <Table
         class="groups stacked"
-        columns={[...listColumns(id), ...(mayChange ? [actions] : [])]}
+        columns={[...listColumns(queue), ...(mayChange ? [actions] : [])]}
         rows={groups}
         keyOf={({ name }) => name}
       />
@@ -115,10 +115,11 @@ export function Groups({
   );
 }
 
-function listColumns(queue: string): Column<GroupView>[] {
+function listColumns({ name: queue, sharedLimit }: QueueView): Column<GroupView>[] {
   const linkToTasks = ({ name }: GroupView, filter: Query): string =>
     linkTo(['tasks'], {
-      queue,
+      // The figures of a shared queue include its sharers, and a list has only one queue.
+      ...((sharedLimit === undefined || name === '') && { queue }),
       ...(name === '' ? { hasGroup: 'no' } : { group: name }),
       ...filter,
     });

@@ -1,5 +1,6 @@
 import { isFailing, isFull } from '../../../model/queue.ts';
 import type { QueueActivityView, QueueView } from '../../../protocol/schemas/queues.ts';
+import { formatSharedUse } from '../../../protocol/text/queues.ts';
 import { count, duration } from '../../text.ts';
 
 export const NONE = '–';
@@ -43,6 +44,16 @@ function describe(queue: QueueView): readonly [kind: string, text: string] {
   if (bottleneck != null)
     return [bottleneck.code === 'noSuchNode' ? 'failed' : 'warn', bottleneck.detail];
   if (isFailing(recent)) return ['failed', 'tasks fail'];
+
+  const { sharedLimit, settings } = queue;
+  if (
+    sharedLimit !== undefined &&
+    sharedLimit.running + sharedLimit.backlog + sharedLimit.startsPerMinute > 0
+  )
+    return [
+      sharedLimit.backlog > 0 ? 'warn' : 'good',
+      `shared limit: ${formatSharedUse(sharedLimit, settings)}`,
+    ];
 
   const isActive = countRunning(queue) > 0 || (recent?.started ?? 0) > 0;
   if (isActive) return ['good', 'no backlog'];

@@ -222,9 +222,12 @@ function withRateLimits(assignment: Assignment, spec: TaskSpec, state: ClusterSt
   const settings = getQueueSettings(state.queues, name);
   const groupLimit = getGroupLimits(settings, spec.own.group).rateLimit;
   const { limitedBy } = settings;
-  const sharedLimit =
-    limitedBy === null ? null : getQueueSettings(state.queues, limitedBy).rateLimit;
-  if ((settings.rateLimit ?? sharedLimit ?? groupLimit) === null) return assignment;
+  const shared = limitedBy === null ? null : getQueueSettings(state.queues, limitedBy);
+  const sharedLimit = shared?.rateLimit ?? null;
+  const sharedGroupLimit =
+    shared && state.queues.sharesGroups ? getGroupLimits(shared, spec.own.group).rateLimit : null;
+  if ((settings.rateLimit ?? sharedLimit ?? groupLimit ?? sharedGroupLimit) === null)
+    return assignment;
 
   // The cluster counts the starts of a quota, such as 1,000 a day, so the worker only paces them.
   const rateLimits = [
@@ -239,6 +242,10 @@ function withRateLimits(assignment: Assignment, spec: TaskSpec, state: ClusterSt
     groupLimit && {
       key: `${name}/${spec.own.group}`,
       ...toTokenBucket(paceOf(groupLimit)),
+    },
+    sharedGroupLimit && {
+      key: `${limitedBy}/${spec.own.group}`,
+      ...toTokenBucket(paceOf(sharedGroupLimit)),
     },
   ].filter((limit) => limit !== null);
   return { ...assignment, rateLimits };

@@ -7,7 +7,11 @@ import {
   divideBacklog,
 } from '../../../cluster/queries/queues/wait-causes.ts';
 import type { GroupEntry, QueueEntry } from '../../../cluster/state/entries.ts';
-import { findGroupLimit, nameGroupLimit } from '../../../cluster/state/queues/groups.ts';
+import {
+  findGroupLimit,
+  isGroupPaused,
+  nameGroupLimit,
+} from '../../../cluster/state/queues/groups.ts';
 import { ALL_TASKS } from '../../../cluster/state/queues/paused.ts';
 import {
   findQueueBlocker,
@@ -47,8 +51,14 @@ export function findBottleneck(
   // An ordered group can be *halted*: it starts nothing more after one of its tasks has failed.
   if (halted !== undefined) return { code: 'halted', detail: formatHalts(halted) };
   if (backlog === 0) return null;
-  if (backlog === pendingReasons.paused)
-    return { code: 'groupPaused', detail: formatPausedGroups(queue) };
+  if (backlog === pendingReasons.paused) {
+    const limitedBy = findLargestPaused(queue)?.limiter;
+    return {
+      code: 'groupPaused',
+      detail: formatPausedGroups(queue),
+      ...(limitedBy?.pausedAt != null && { limitedBy: limitedBy.queue.name }),
+    };
+  }
   return findCommonestCause(context, queue);
 }
 
@@ -163,38 +173,48 @@ function describeQueueLimit(
 
 /** Names the kind of group limit that holds back the most tasks. */
 function describeGroups(
-  { settings, heldGroups }: QueueEntry,
+  queue: QueueEntry,
   parts: readonly BacklogPart[],
   nowMs: ClusterTime,
 ): Bottleneck {
+  const { settings, heldGroups } = queue;
   const groups = parts.flatMap(({ group }) => group ?? []);
   for (const group of heldGroups) {
     if (groups.length >= MAX_SAMPLED_GROUPS) break;
-    if (group.pausedAt === null) groups.push(group);
+    if (!isGroupPaused(group)) groups.push(group);
   }
 
   // PERF: usually all groups have the same limits, and there is nothing to compare.
   const hasOwnLimits = Object.keys(settings.groupLimits).length > 0;
-  const mayDiffer = hasOwnLimits || groups.some(({ heldUntil }) => heldUntil !== 0);
+  const mayDiffer =
+    hasOwnLimits || groups.some(({ heldUntil, limiter }) => heldUntil !== 0 || limiter !== null);
   const sample = Array.from(new Set(mayDiffer ? groups : groups.slice(0, 1)), (group) => ({
     group,
     tasks: group.due,
     code: toCode(group, nowMs),
+    owner: findGroupAllowance(group, nowMs).owner.queue,
   }));
 
-  const [largest, ...others] = findLargest(sample, ({ code }) => code);
+  const [largest, ...others] = findLargest(sample, ({ code, owner }) => `${code} ${owner.name}`);
   const code = largest?.code ?? (settings.ordered ? 'ordered' : 'perGroup');
   if (code === 'ordered') return { code, detail: 'order: one task at a time in each group' };
-  if (code === 'perGroup' || largest === undefined)
-    return { code, detail: `limit for each group: ${formatLimits(settings.perGroup)}` };
+
+  const owner = largest === undefined || code === 'groupPostponed' ? queue : largest.owner;
+  const limit = owner === queue ? 'limit' : `shared limit of ${owner.name}`;
+  const limitedBy = owner !== queue && { limitedBy: owner.name };
+  if (code === 'perGroup' || largest === undefined) {
+    const detail = `${limit} for each group: ${formatLimits(owner.settings.perGroup)}`;
+    return { code, detail, ...limitedBy };
+  }
 
   const { name, heldUntil } = largest.group;
   const group = `group ${JSON.stringify(name)}`;
   const detail =
     code === 'groupPostponed'
       ? `${group} is ${formatPostponement(heldUntil, nowMs)}`
-      : `limit of ${group}: ${formatLimits(getOwnLimits(settings, name))}`;
-  return { code, detail: others.length === 0 ? detail : `${detail} (one of several such groups)` };
+      : `${limit} ${owner === queue ? 'of' : 'for'} ${group}: ${formatLimits(getOwnLimits(owner.settings, name))}`;
+  const suffix = others.length === 0 ? '' : ' (one of several such groups)';
+  return { code, detail: detail + suffix, ...limitedBy };
 }
 
 function toCode(group: GroupEntry, nowMs: ClusterTime): Bottleneck['code'] {
@@ -203,10 +223,10 @@ function toCode(group: GroupEntry, nowMs: ClusterTime): Bottleneck['code'] {
   if (group.queue.settings.ordered && (closed === null || closed === 'ordered')) return 'ordered';
 
   // A limit can be the cause although it is open at this moment.
-  const { starts, limit } = findGroupAllowance(group, nowMs);
+  const { starts, limit, owner } = findGroupAllowance(group, nowMs);
   // Without any limit, the group is held by a postponement that has only just ended.
   if (starts === Number.POSITIVE_INFINITY) return 'groupPostponed';
-  return nameGroupLimit(group, limit) === 'groupLimits' ? 'groupLimits' : 'perGroup';
+  return nameGroupLimit(owner, limit) === 'groupLimits' ? 'groupLimits' : 'perGroup';
 }
 
 export const formatPostponement = (until: ClusterTime, nowMs: ClusterTime): string =>
@@ -220,15 +240,18 @@ export function formatHalts({ groups, listed: [first] }: NonNullable<QueueView['
   return `group ${JSON.stringify(first?.group)} is halted at the failed task ${first?.taskId}${others}`;
 }
 
+const findLargestPaused = ({ pausedGroups }: QueueEntry): GroupEntry | undefined =>
+  [...pausedGroups].sort((a, b) => b.due - a.due || (a.name < b.name ? -1 : 1))[0];
+
 /** Such as `group "acme" is paused`. Of several groups, it names that with the largest backlog. */
-export function formatPausedGroups({ pausedGroups }: QueueEntry): string {
-  const [largest, ...others] = [...pausedGroups].sort(
-    (a, b) => b.due - a.due || (a.name < b.name ? -1 : 1),
-  );
+export function formatPausedGroups(queue: QueueEntry): string {
+  const largest = findLargestPaused(queue);
+  const others = queue.pausedGroups.size - 1;
+  const where = largest?.limiter?.pausedAt == null ? '' : ` (in queue ${queue.limiter?.name})`;
   const group = `group ${JSON.stringify(largest?.name)}`;
-  return others.length === 0
-    ? `${group} is paused`
-    : `${group} and ${others.length} more are paused`;
+  return others === 0
+    ? `${group} is paused${where}`
+    : `${group}${where} and ${others} more are paused`;
 }
 
 const PERIODS: { readonly [ms: number]: string } = {

@@ -110,6 +110,7 @@ class BlockerSearch {
       if (limiter !== null) this.#getHung(limiter).push(task);
       // A lane links a task to its group within the queue.
       if (task.lane !== null) this.#getHung(task.lane.group).push(task);
+      if (task.lane?.group.limiter) this.#getHung(task.lane.group.limiter).push(task);
     }
   }
 
@@ -143,10 +144,13 @@ class BlockerSearch {
   }
 
   #listInGroups(queue: QueueEntry): TaskEntry[] {
-    const groups = new Set(this.#getHung(queue).flatMap(({ lane }) => lane?.group ?? []));
+    // The attempts that use up a shared group's limit may all be in other queues.
+    const hung = this.#getHung(queue.limiter ?? queue);
+    const groups = new Set(hung.flatMap(({ own }) => queue.groups.get(own.group) ?? []));
     return [...groups]
-      .filter((group) => queue.heldGroups.has(group) && waitsForOwnAttempts(group, this.#nowMs))
-      .flatMap((group) => this.#listIfAllHung(group, group.active));
+      .filter((group) => queue.heldGroups.has(group))
+      .flatMap((group) => findFullGroup(group, this.#nowMs) ?? [])
+      .flatMap((full) => this.#listIfAllHung(full, countActive(full)));
   }
 
   #listOnNodes(waiting: SchedulingClass): TaskEntry[] {
@@ -199,12 +203,17 @@ class BlockerSearch {
   }
 }
 
-function waitsForOwnAttempts(group: GroupEntry, nowMs: ClusterTime): boolean {
+/** The group or its limiter, if the group waits for the attempts that count there. Otherwise null. */
+function findFullGroup(group: GroupEntry, nowMs: ClusterTime): GroupEntry | null {
   const limit = findGroupLimit(group, nowMs);
-  if (isStopped(limit)) return false;
+  if (isStopped(limit)) return null;
+  if (limit === 'ordered' || isFull(group)) return group;
+  return group.limiter !== null && isFull(group.limiter) ? group.limiter : null;
+}
 
+function isFull(group: GroupEntry): boolean {
   const { concurrency } = getGroupLimits(group.queue.settings, group.name);
-  return limit === 'ordered' || (concurrency !== null && group.active >= concurrency);
+  return concurrency !== null && countActive(group) >= concurrency;
 }
 
 /** Whether the node has less than `amount` free of one resource, such as `slots`. */

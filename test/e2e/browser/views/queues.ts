@@ -126,7 +126,8 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   await client.submit('resizeImage', poster, { queue: 'flyers' });
   await cause.getByText('shared rate limit of posters').waitFor();
   await cause.getByRole('link', { name: 'the page of queue posters' }).click();
-  await page.getByRole('listitem').getByRole('link', { name: 'flyers' }).waitFor();
+  await page.getByRole('row', { name: /^flyers .*shared rate limit of posters/ }).waitFor();
+  await page.getByText(/In all: .* of the quota of .* used, \d+ waiting/).waitFor();
   await demo.inspect(t, page, 'queue-sharers');
   await client.cancelTasks({ queue: 'flyers' });
   await client.queues.reset('flyers');

@@ -176,3 +176,14 @@ t.test(
     t.equal(await isStalledAfter(cluster, '2m'), true);
   },
 );
+
+t.test("a queue is stalled if another sharer's attempt hangs in a shared group", async (t) => {
+  const cluster = await start(t, sleepForInput, []);
+  const [ses, sharer] = [{ perGroup: { concurrency: 1 } }, { limitedBy: 'ses' }];
+  await cluster.client.apply({ queues: { ses, hung: sharer, work: sharer } });
+  await cluster.client.submit('work', '9d', { queue: 'hung', group: 'acme' });
+  await cluster.advance('1s');
+  await cluster.client.submit('work', '1s', { group: 'acme' });
+
+  t.equal(await isStalledAfter(cluster, '31m'), true);
+});

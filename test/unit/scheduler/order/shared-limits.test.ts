@@ -21,6 +21,8 @@ class Load {
   readonly state = this.#cluster.state;
   readonly #scheduler = new Scheduler(this.state).attach();
   readonly durations: Record<string, number> = {};
+  /** Tasks that never finish. */
+  hogs: ReadonlySet<string> = new Set();
   #nowMs = 1_000_000;
   #submitted = 0;
 
@@ -63,9 +65,9 @@ class Load {
   #finishDue(): void {
     for (const { id, session, assigned } of this.state.nodes.values()) {
       const items = [...assigned.values()]
-        .filter(({ options, status }) => {
+        .filter(({ id, options, status }) => {
           const ranMs = this.#nowMs - (status.attempts.at(-1)?.assignedAt ?? 0);
-          return ranMs >= (this.durations[options.queue] ?? 0);
+          return !this.hogs.has(id) && ranMs >= (this.durations[options.queue] ?? 0);
         })
         .map((task) => item(task.id, task.status.epoch, 'succeeded'));
       this.apply({ type: 'report', nodeId: id, session, items });
@@ -216,4 +218,54 @@ t.test('apply refuses a start beyond the shared limit, also after a restart', as
       t.same(cluster.one({ type: 'assign', pairs }, 'assigned').epochs, [0]);
     }
   }
+});
+
+const ACME = { group: 'acme' };
+
+t.test('the sharers divide the starts of a group by weight, whatever else they run', async (t) => {
+  for (const perGroup of [{ concurrency: 1 }, { rateLimit: perSecond(20, 1) }]) {
+    const load = new Load(50, { ses: { perGroup }, busy: { ...SHARER, weight: 3 }, calm: SHARER });
+    // `busy` uses more than its share of the slots, so it would never be first.
+    load.submit('busy', 9).run(STEP_MS);
+    load.hogs = new Set(Array.from(load.state.tasks.values(), ({ id }) => id));
+
+    load.submit('busy', 50, ACME).submit('calm', 50, ACME);
+    t.same(load.run(40 * STEP_MS), { busy: 30, calm: 10 });
+  }
+});
+
+t.test(
+  "a sharer without workers, or with a lower priority, leaves a group's starts to others",
+  async (t) => {
+    const ses = { perGroup: { concurrency: 1 } };
+    const load = new Load(50, { ses, a: SHARER, lacking: SHARER, low: SHARER });
+    load.submit('lacking', 9, { ...ACME, run: { type: 'handler', name: 'rare' } });
+    load.submit('low', 9, { ...ACME, priority: -1 }).submit('a', 20, ACME);
+    t.same(load.run(10 * STEP_MS), { a: 10 });
+  },
+);
+
+t.test('groups that wait for slots leave the sharers their fair shares of slots', async (t) => {
+  const load = new Load(8, { ses: { perGroup: { concurrency: 1 } }, long: SHARER, short: SHARER });
+  load.durations['long'] = 60_000;
+  for (let n = 0; n < 30; n++)
+    load.submit('long', 2, { group: `g${n}` }).submit('short', 9, { group: `g${n}` });
+  t.same(load.run(2000), { long: 4, short: 160 });
+});
+
+t.test('a group that closes in another queue does not hide the tasks behind it', async (t) => {
+  const load = new Load(50, { ses: { perGroup: { concurrency: 1 } }, a: SHARER, b: SHARER });
+  load.submit('a', 1, { ...ACME, priority: 2 }).submit('b', 1, { ...ACME, priority: 1 });
+  load.submit('b', 1, { group: 'other', resources: { cpuMillis: 1 } });
+  t.same(load.run(STEP_MS), { a: 1, b: 1 });
+});
+
+t.test("a large task keeps its group's start from the other sharers", async (t) => {
+  const load = new Load(4, { ses: { perGroup: { concurrency: 1 } }, small: SHARER, large: SHARER });
+  load.durations['hog'] = 500;
+  load.submit('hog', 1).run(STEP_MS);
+  load.apply(register('m', { capacity: { slots: 2 } }));
+
+  load.submit('large', 1, { ...ACME, priority: 1, resources: { slots: 4 } });
+  t.same(load.submit('small', 50, ACME).run(500), { large: 1 });
 });

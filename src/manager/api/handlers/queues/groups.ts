@@ -11,8 +11,8 @@
 import { findGroupAllowance } from '../../../../cluster/queries/queues/allowance.ts';
 import {
   collectActiveTasks,
-  findLongestWait,
   MAX_SEARCHED_TASKS,
+  sumGroupFigures,
 } from '../../../../cluster/queries/queues/groups.ts';
 import {
   type CauseContext,
@@ -21,7 +21,9 @@ import {
 } from '../../../../cluster/queries/queues/wait-causes.ts';
 import type { GroupEntry, QueueEntry } from '../../../../cluster/state/entries.ts';
 import { findGroupLimit } from '../../../../cluster/state/queues/groups.ts';
+import { listLinkedGroups } from '../../../../cluster/state/queues/shared-limits.ts';
 import { Heap } from '../../../../cluster/state/util/heap.ts';
+import { inScope, type Scope, scopeOf } from '../../../../model/access/scope.ts';
 import { toWallTime } from '../../../../model/dates.ts';
 import { getGroupLimits } from '../../../../model/queue.ts';
 import { handlerOf, type Task } from '../../../../model/task.ts';
@@ -37,6 +39,7 @@ import {
 } from '../../../leadership/queues/bottleneck.ts';
 import type { Replica } from '../../../replica/replica.ts';
 import { requireQueueInScope } from '../../../shared/roles.ts';
+import { listSharers } from '../../../summaries/shared-limits.ts';
 import { type ApiHandlers, implement } from '../../api.ts';
 import type { HandlersOptions } from '../options.ts';
 import { proposeOrThrow } from '../propose.ts';
@@ -63,11 +66,9 @@ const compareRanks = (a: Rank, b: Rank): number => a[0] - b[0] || a[1] - b[1] ||
 
 const toRank = (
   order: GroupOrder,
-  waitMs: number,
-  backlog: number,
-  runningOrRetrying: number,
+  { oldestDueAgeMs: waitMs, backlog, running, retrying }: ReturnType<typeof sumGroupFigures>,
 ): Rank =>
-  order === 'wait' ? [waitMs, backlog, runningOrRetrying] : [backlog, waitMs, runningOrRetrying];
+  order === 'wait' ? [waitMs, backlog, running + retrying] : [backlog, waitMs, running + retrying];
 
 export function groupHandlers({ replica, clock }: HandlersOptions) {
   const { yieldLoop } = createListSource(replica, clock);
@@ -77,6 +78,7 @@ export function groupHandlers({ replica, clock }: HandlersOptions) {
     queue: QueueEntry,
     order: GroupOrder,
     limit: number,
+    scope: Scope,
   ): Promise<string[]> {
     const { state } = replica;
     const nowMs = replica.clusterMs();
@@ -95,17 +97,19 @@ export function groupHandlers({ replica, clock }: HandlersOptions) {
       Math.max(2, Math.floor(MAX_RANKED_TASKS / groupsLeft)),
     );
     let work = 0;
+    // A shared queue also has entries for the tenants of other teams, whose names must stay hidden.
+    const seesAllSharers = listSharers(queue, scope).length === (queue.sharing?.sharers.size ?? 0);
 
     for (const group of queue.groups.values()) {
-      const { name, due, active } = group;
-      const runningOrRetrying = active + (queue.retryingByGroup.get(name) ?? 0);
-      const waitMs = findLongestWait(state, group, nowMs, maxTasksPerGroup);
-      keepIfAmongBest(name, toRank(order, waitMs, due, runningOrRetrying));
+      const figures = sumGroupFigures(state, group, scope, nowMs, maxTasksPerGroup);
+      const isVisible =
+        seesAllSharers || figures.running + figures.pending > 0 || group.pausedAt !== null;
+      if (isVisible) keepIfAmongBest(group.name, toRank(order, figures));
 
       groupsLeft--;
       if (groupsLeft === 0) break;
 
-      work += 1 + Math.min(due, maxTasksPerGroup);
+      work += 1 + Math.min(figures.backlog, maxTasksPerGroup);
       if (work < WORK_PER_SLICE) continue;
       work = 0;
       await yieldLoop();
@@ -121,7 +125,8 @@ export function groupHandlers({ replica, clock }: HandlersOptions) {
       const call = identifyCall(context, `${type} ${queue}`);
       await proposeOrThrow(replica, { type, queue, group, ...(call && { call }) }, context.caller);
 
-      const [view] = describeGroups(replica, replica.state.queues.byName.get(queue), [group]);
+      const entry = replica.state.queues.byName.get(queue);
+      const [view] = describeGroups(replica, entry, [group], scopeOf(context.caller));
       return must(view, 'each name gets a view');
     };
 
@@ -134,18 +139,18 @@ export function groupHandlers({ replica, clock }: HandlersOptions) {
       await replica.read();
 
       const { group, order = 'wait', limit = DEFAULT_LIMIT } = query;
+      const scope = scopeOf(caller);
       const queueToRank = replica.state.queues.byName.get(id);
       let names: string[] = [];
       if (group !== undefined) names = [group];
-      else if (queueToRank !== undefined) names = await rankGroups(queueToRank, order, limit);
+      else if (queueToRank !== undefined)
+        names = await rankGroups(queueToRank, order, limit, scope);
 
       // Look the queue up again, because the state may have changed during the ranking.
       const { state } = replica;
       const queue = state.queues.byName.get(id);
-      const rankOf = ({ oldestDueAgeMs, backlog, running, retrying }: GroupView): Rank =>
-        toRank(order, oldestDueAgeMs, backlog, running + retrying);
-      const groups = describeGroups(replica, queue, names).sort(
-        (a, b) => compareRanks(rankOf(b), rankOf(a)) || (a.name < b.name ? -1 : 1),
+      const groups = describeGroups(replica, queue, names, scope).sort(
+        (a, b) => compareRanks(toRank(order, b), toRank(order, a)) || (a.name < b.name ? -1 : 1),
       );
       return { groups, total: queue?.groups.size ?? 0 };
     },
@@ -156,31 +161,27 @@ function describeGroups(
   replica: Replica,
   queue: QueueEntry | undefined,
   names: readonly string[],
+  scope: Scope,
 ): GroupView[] {
   const { state, leadership } = replica;
   const nowMs = replica.clusterMs();
   const context = createCauseContext(state, leadership?.placement.scheduler ?? null, nowMs);
-  const active = collectActiveTasks(
-    state,
-    names.flatMap((name) => queue?.groups.get(name) ?? []),
-  );
+  const listLinked = (name: string): GroupEntry[] => {
+    const group = queue?.groups.get(name);
+    const linked = group === undefined ? [] : listLinkedGroups(group);
+    return linked.filter((each) => inScope(scope, each.queue.name));
+  };
+  const active = collectActiveTasks(state, names.flatMap(listLinked));
 
   return names.map((name) => {
     const group = queue?.groups.get(name);
-    let unfinished = 0;
-    for (const { tasks } of group?.lanes.values() ?? []) unfinished += tasks;
-    const running = group?.active ?? 0;
-
     return {
       name,
       ...(group?.pausedAt != null && { pausedAt: toWallTime(state.clockSegments, group.pausedAt) }),
-      running,
-      pending: unfinished - running,
-      backlog: group?.due ?? 0,
-      retrying: queue?.retryingByGroup.get(name) ?? 0,
-      oldestDueAgeMs: group === undefined ? 0 : findLongestWait(state, group, nowMs),
-      bottleneck: queue === undefined ? null : findGroupBottleneck(context, queue, name),
-      runningTasks: (active.get(group) ?? [])
+      ...sumGroupFigures(state, group, scope, nowMs),
+      bottleneck: queue === undefined ? null : findGroupBottleneck(context, queue, name, scope),
+      runningTasks: listLinked(name)
+        .flatMap((each) => active.get(each) ?? [])
         .map((task) => ({
           id: task.id,
           since: toWallTime(state.clockSegments, getAssignedAt(task)),
@@ -201,16 +202,32 @@ function findGroupBottleneck(
   context: CauseContext,
   queue: QueueEntry,
   name: string,
+  scope: Scope,
 ): GroupView['bottleneck'] {
   const group = queue.groups.get(name);
   if (group?.pausedAt != null) return { code: 'paused', detail: 'paused' };
+
+  const { limiter } = queue;
+  if (context.state.queues.sharesGroups && limiter?.groups.get(name)?.pausedAt != null)
+    return { code: 'paused', detail: `paused in queue ${limiter.name}`, limitedBy: limiter.name };
 
   const halt = queue.halts.get(name)?.first?.halt;
   if (halt !== undefined)
     return { code: 'halted', detail: 'halted at a failed task', taskId: halt.taskId };
 
-  if (group === undefined || group.due === 0) return null;
-  return describeClosedGroup(group, context.nowMs) ?? describeOpenGroup(context, group);
+  if (group === undefined) return null;
+  if (group.due > 0)
+    return describeClosedGroup(group, context.nowMs) ?? describeOpenGroup(context, group);
+
+  // A shared queue usually has no tasks of its own, so the largest backlog of a sharer stands in.
+  const [largest] = (group.sharing?.sharers ?? [])
+    .filter((sharer) => sharer.due > 0 && inScope(scope, sharer.queue.name))
+    .sort((a, b) => b.due - a.due);
+  const ofSharer = largest && findGroupBottleneck(context, largest.queue, name, scope);
+  if (!ofSharer) return null;
+  return ofSharer.limitedBy === undefined
+    ? { ...ofSharer, detail: `in queue ${largest.queue.name}: ${ofSharer.detail}` }
+    : describeGroupLimit(group, context.nowMs);
 }
 
 function describeClosedGroup(group: GroupEntry, nowMs: ClusterTime): GroupView['bottleneck'] {
@@ -227,14 +244,20 @@ function describeClosedGroup(group: GroupEntry, nowMs: ClusterTime): GroupView['
       detail: 'order: an earlier task must finish first',
       taskId: first.id,
     };
-  return limit === null ? null : describeOwnLimit(group, nowMs);
+  return limit === null ? null : describeGroupLimit(group, nowMs);
 }
 
-function describeOwnLimit(group: GroupEntry, nowMs: ClusterTime): GroupView['bottleneck'] {
-  const { concurrency, rateLimit } = getGroupLimits(group.queue.settings, group.name);
-  return findGroupAllowance(group, nowMs).limit === 'concurrency'
-    ? { code: 'concurrency', detail: `concurrency limit: ${formatConcurrency(concurrency)}` }
-    : { code: 'rateLimit', detail: `rate limit: ${formatRate(rateLimit)}` };
+function describeGroupLimit(group: GroupEntry, nowMs: ClusterTime): GroupView['bottleneck'] {
+  const { limit: code, owner } = findGroupAllowance(group, nowMs);
+  const { name, settings } = owner.queue;
+  const { concurrency, rateLimit } = getGroupLimits(settings, group.name);
+  const [kind, value] =
+    code === 'concurrency'
+      ? ['concurrency', formatConcurrency(concurrency)]
+      : ['rate', formatRate(rateLimit)];
+
+  if (owner === group) return { code, detail: `${kind} limit: ${value}` };
+  return { code, detail: `shared ${kind} limit of ${name}: ${value}`, limitedBy: name };
 }
 
 /** The cause of the group's largest lane that any node can run. */
@@ -250,7 +273,7 @@ function describeOpenGroup(context: CauseContext, group: GroupEntry): GroupView[
       return { code: 'queue', detail: describeQueueCause(group.queue, cause) };
     if (cause.limit === 'handlerConcurrency')
       return { code: cause.limit, detail: formatHandlerLimit(handlerOf(schedulingClass.run)) };
-    return cause.reason === 'limit' ? describeOwnLimit(group, context.nowMs) : TURN;
+    return cause.reason === 'limit' ? describeGroupLimit(group, context.nowMs) : TURN;
   }
 
   const areAllChecked = lanes.length > 0 && lanes.length <= MAX_CHECKED_CLASSES;

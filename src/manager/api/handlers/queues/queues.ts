@@ -15,6 +15,7 @@ import { MAX_TEXT_DEPTH, measureJson } from '../../../shared/json-size.ts';
 import { requireQueueInScope } from '../../../shared/roles.ts';
 import { listPauses } from '../../../summaries/pauses.ts';
 import { rankQueues } from '../../../summaries/queues.ts';
+import { describeSharers, listSharers, withSharedLimit } from '../../../summaries/shared-limits.ts';
 import { parseOptions } from '../../../tasks/options.ts';
 import { type ApiHandlers, type CallContext, implement } from '../../api.ts';
 import { formatCursor, invalidCursor, parseNameCursor } from '../cursors.ts';
@@ -27,13 +28,14 @@ import { requireRightToPauseCluster, requireRightToSettings } from './control.ts
 const CURSOR_PREFIX = 'q:';
 
 export function queueHandlers({ replica }: HandlersOptions) {
-  const getView = (name: string) => requireLeadership(replica).describeQueue(name);
+  const getView = (name: string, scope: Scope) =>
+    withSharedLimit(replica, requireLeadership(replica).describeQueue(name), scope);
 
   const change = async (command: Command & { readonly name: string }, { caller }: CallContext) => {
     // Get the leadership before proposing, so that losing it cannot fail a committed change.
     const leadership = requireLeadership(replica);
     await proposeOrThrow(replica, command, caller, measureJson(command, MAX_TEXT_DEPTH));
-    return leadership.describeQueue(command.name);
+    return withSharedLimit(replica, leadership.describeQueue(command.name), scopeOf(caller));
   };
 
   const upsert =
@@ -49,10 +51,11 @@ export function queueHandlers({ replica }: HandlersOptions) {
       await replica.read();
       const { order, cursor, limit = DEFAULT_PAGE_SIZE } = query;
       const { state } = replica;
+      const describe = (name: string) => getView(name, scopeOf(caller));
       if (order === 'urgency') {
         if (cursor !== undefined) throw invalidCursor(cursor);
         const { first } = rankQueues(replica, scopeOf(caller), limit);
-        return { queues: first.map(getView), cursor: null, revision: state.revision };
+        return { queues: first.map(describe), cursor: null, revision: state.revision };
       }
 
       const after = parseNameCursor(replica, cursor, CURSOR_PREFIX);
@@ -63,7 +66,7 @@ export function queueHandlers({ replica }: HandlersOptions) {
       const page = names.slice(0, limit);
       const next = page.length < names.length ? CURSOR_PREFIX + page.at(-1) : null;
       return {
-        queues: page.map(getView),
+        queues: page.map(describe),
         cursor: formatCursor(replica, next),
         revision: state.revision,
       };
@@ -73,10 +76,14 @@ export function queueHandlers({ replica }: HandlersOptions) {
       requireQueueInScope(caller, params.id);
       await replica.read();
 
-      const sharers = listSharers(replica, params.id, scopeOf(caller));
+      const sharers = listSharers(replica.state.queues.byName.get(params.id), scopeOf(caller));
+      const describe = (name: string) => getView(name, scopeOf(caller));
       const view = {
-        ...getView(params.id),
-        ...(sharers.length > 0 && { sharers }),
+        ...describe(params.id),
+        ...(sharers.length > 0 && {
+          sharers: sharers.map(({ name }) => name).sort(),
+          sharerFigures: describeSharers(sharers, describe),
+        }),
         slowest: listSlowest(replica, params.id),
       };
       const starvedBy = findStarvation(replica.state, view, scopeOf(caller));
@@ -103,11 +110,6 @@ export function queueHandlers({ replica }: HandlersOptions) {
     resetQueue: ({ params }, context) => change({ type: 'resetQueue', name: params.id }, context),
   });
 }
-
-const listSharers = ({ state }: Replica, name: string, scope: Scope): string[] =>
-  Array.from(state.queues.byName.get(name)?.sharing?.sharers ?? [], (sharer) => sharer.name)
-    .filter((sharer) => inScope(scope, sharer))
-    .sort();
 
 const listSlowest = (replica: Replica, name: string) =>
   replica.recorder.queueTimes.listSlowest(name, replica.clusterMs()).map((task) => ({

@@ -1,5 +1,6 @@
 /** The pause of one group meets a failover, an unfinished upgrade and a limited token. */
 import { taskId } from '../../../../../../src/model/ids.ts';
+import { VERSION_11 } from '../../../../../support/cluster/replicas.ts';
 import t from '../../../../../support/exact-tap.ts';
 import { VirtualCluster } from '../../../../../support/manager/virtual-cluster.ts';
 
@@ -61,4 +62,62 @@ t.test('the row of a group names a limit that is open, if the nodes have room', 
   t.equal(await describe('sharer', { limitedBy: 'ses' }), 'the rate limit of queue ses');
   t.equal(await describe('own', { perGroup: { rateLimit } }), 'rate limit: 1 a second');
   t.equal(await describe('loose', { concurrency: 3 }), 'waiting for its turn on a node');
+});
+
+async function shareGroups(sim: VirtualCluster): Promise<void> {
+  const upsert = (id: string, body: object) =>
+    sim.wait(sim.call(sim.leader, 'upsertQueue', { params: { id }, body }));
+  await upsert('shop', { concurrency: 20, perGroup: { concurrency: 1 } });
+  for (const queue of ['ours', 'theirs']) await upsert(queue, { limitedBy: 'shop' });
+}
+
+t.test(
+  "a limited token sees nothing of another team's sharer but its use of the limit",
+  async (t) => {
+    const sim = await VirtualCluster.open({ managers: 1 });
+    await shareGroups(sim);
+    const { session } = await sim.wait(sim.register(sim.leader, 'n', { slots: 9 }));
+    await sim.wait(sim.watch(sim.leader, 'n', session));
+    const tasks = [
+      { id: 'theirs-1', queue: 'theirs', group: 'acme' },
+      { id: 'theirs-2', queue: 'theirs', group: 'acme' },
+      { id: 'theirs-3', queue: 'theirs', group: 'theirs' },
+      { id: 'ours-1', queue: 'ours', group: 'acme' },
+    ];
+    for (const task of tasks) await sim.wait(sim.submit(sim.leader, task));
+    await sim.elapse(500);
+
+    const team = { caller: { name: 'team', role: 'read', queues: ['shop', 'ours'] } } as never;
+    const read = (route: 'getQueue' | 'listGroups', id: string, caller?: never) =>
+      sim.wait<unknown>(sim.call(sim.leader, route, { params: { id } }, caller));
+    t.match(await read('listGroups', 'ours'), { groups: [{ runningTasks: [{ id: 'theirs-1' }] }] });
+
+    const seen = [
+      await read('getQueue', 'shop', team),
+      await read('listGroups', 'shop', team),
+      await read('listGroups', 'ours', team),
+    ];
+    t.notMatch(JSON.stringify(seen), /theirs/);
+    t.match(seen, [
+      { sharedLimit: { running: 2, backlog: 1 }, sharerFigures: [{ name: 'ours', backlog: 1 }] },
+      { groups: [{ name: 'acme', running: 0, backlog: 1 }] },
+      { groups: [{ bottleneck: { detail: 'shared concurrency limit of shop: 1 at a time' } }] },
+    ]);
+  },
+);
+
+t.test('an alert names the shared limits whose groups the upgrade will share', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 1, version: VERSION_11 });
+  await shareGroups(sim);
+  const listAlerts = async (queue: string) => {
+    const team = { caller: { name: 'team', role: 'read', queues: [queue] } } as never;
+    const { alerts } = await sim.wait(sim.call(sim.leader, 'getOverview', {}, team));
+    return alerts.filter(({ code }) => code === 'sharedGroupsUpcoming').map(({ text }) => text);
+  };
+  t.match(await listAlerts('ours'), [/in limitedBy: shop\./]);
+  t.same(await listAlerts('mail'), []);
+
+  await sim.wait(sim.call(sim.leader, 'finishUpgrade', {}));
+  await sim.elapse(2000);
+  t.same(await listAlerts('ours'), []);
 });

@@ -110,6 +110,7 @@ export function redactFor<View extends Pick<TaskSnapshot, 'run' | 'tokenId'>>(
 ): View {
   const { run } = task;
   if (!('env' in run) && !('archiveSha256' in run)) return task;
+  if (run.env === undefined && run.archiveSha256 === undefined) return task;
   if (isSubmitterOrAdmin(caller, task)) return task;
 
   const env = run.env && Object.fromEntries(Object.keys(run.env).map((name) => [name, HIDDEN]));

@@ -99,6 +99,7 @@ const GENERATED_VALUES = {
   [FINGERPRINT_PATTERN]: 'the fingerprint of an error group, which has 12 hexadecimal digits',
   [VOLUME_ID_PATTERN]: "the id of a volume's copy, which has up to 64 characters (a-z 0-9 -)",
   '^[a-z0-9.]+-\\d{1,15}-\\d{1,15}$': "a cursor from an earlier response of the task's stream",
+  '^[0-9,]+$': 'numbers with commas between them',
   '^[A-Za-z0-9+/]{43}=$': 'a SHA-256 hash in base64',
   '^[A-Za-z0-9+/]+=*$': 'a key in base64',
   '^-----BEGIN ': 'a key in PEM format, which begins with -----BEGIN',

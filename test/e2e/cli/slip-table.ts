@@ -340,7 +340,7 @@ export const COMMANDS: Readonly<Record<string, readonly Slip<string>[]>> = {
 export const HARMLESS_COMMANDS = [
   / (ls|show)$/,
   /^(agent|dev|manager|worker|init|login|logout|cluster login|completion|config|config check)$/,
-  /^(run|submit|status|dashboard|tasks|logs|explain|stats|events|audit|prometheus|verify)$/,
+  /^(run|submit|wait|status|dashboard|tasks|logs|explain|stats|events|audit|prometheus|verify)$/,
   /^(workflows|services|applications|secrets|volumes|queues|schedules|cluster|channels|nodes)$/,
   /^(managers|tokens|ca|upgrade|services logs|volumes (create|backups?)|channels (test|unmute))$/,
   /^(managers (add|ok-to-stop)|backup (inspect|store|now|list|verify|age-identity))$/,
@@ -400,4 +400,7 @@ export const PYTHON_METHODS: Readonly<Record<string, readonly Slip<string>[]>> =
   delete_schedule: [['"shop.yearly", dry_run=True', /unexpected keyword/]],
 };
 
-export const HARMLESS_PYTHON_METHODS = [/^(get|list|wait_for|submit)/, /^(run|stream|close)$/];
+export const HARMLESS_PYTHON_METHODS = [
+  /^(get|list|count|wait_for|submit)/,
+  /^(run|stream|save_files|close)$/,
+];

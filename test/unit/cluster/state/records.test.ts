@@ -31,7 +31,11 @@ import { dirtyCount, markDurable, takeChanges } from '../../../../src/cluster/st
 import type { createState } from '../../../../src/cluster/state/state.ts';
 import { closePack } from '../../../../src/cluster/state/tasks/finished.ts';
 import { FinishedIndex } from '../../../../src/cluster/state/tasks/finished-index.ts';
-import { handlerHash, toShortHash } from '../../../../src/cluster/state/tasks/pack-header.ts';
+import {
+  handlerHash,
+  MARKS_ROLLBACKS,
+  toShortHash,
+} from '../../../../src/cluster/state/tasks/pack-header.ts';
 import { hashString } from '../../../../src/cluster/state/util/id-hash.ts';
 import { EVERYTHING } from '../../../../src/model/access/scope.ts';
 import type { Command } from '../../../../src/model/command.ts';
@@ -312,7 +316,7 @@ t.test('finished tasks are stored in finishing order, up to 64 per record', asyn
     heldUntil: Array(22).fill(0),
     members: [],
     finishedAt: Array(22).fill(2),
-    hashes: [handlerHash('work')],
+    hashes: [MARKS_ROLLBACKS, handlerHash('work')],
     shortHashes: toShortHash(''),
   });
   for (const { value } of packs)

@@ -11,7 +11,9 @@ t.test('a deleted child fails its parent for good', async (t) => {
   const source = { connection, nodeId: 'n' } as never;
   const { signal } = new AbortController();
 
-  const error = await fetchResults(source, {} as never, null, signal, { children: 'w' }).catch(
+  const parent = { run: { type: 'handler' } } as never;
+
+  const error = await fetchResults(source, parent, null, signal, { children: 'w' }).catch(
     (thrown: unknown) => thrown,
   );
   t.ok(error instanceof NonRetryableError);

@@ -117,7 +117,7 @@ t.test('a validation error names the field, the expected value and the actual on
     ],
     [
       exec({ shell: true }),
-      'body.run.shell: unknown field; known: type, argv, env, cwd, stopSignal, stopScope, mergeOutput, childTimeout',
+      'body.run.shell: unknown field; known: type, argv, env, cwd, stopSignal, stopScope, mergeOutput, childTimeout, archiveSha256, stdin, collect',
     ],
     [
       {

@@ -42,6 +42,7 @@ t.test('task-errors.md explains every error code of workers and the SDK', async 
     RESULTS_TOO_LARGE,
     STEP_MOVED,
     UNDO_FAILED,
+    EARLIER_UNDO_FAILED,
     ...Object.values(ENDING_CODES),
     ...codesInSources(),
   ]);

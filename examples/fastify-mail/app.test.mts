@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { createTestCluster } from 'quorate-cluster/testing';
-import { createApp, createHandlers } from './app.mjs';
+import { createApp, createHandlers } from './app.mts';
 
 test('each address gets one mail, and ten leave in a minute', async (t) => {
   const sent: string[] = [];

@@ -1,5 +1,5 @@
 import { QuorateClient, Worker } from 'quorate-cluster';
-import { createApp, createHandlers, type MailHandlers } from './app.mjs';
+import { createApp, createHandlers, type MailHandlers } from './app.mts';
 
 const managers = (process.env.QUORATE_MANAGERS ?? 'http://127.0.0.1:7101').split(',');
 const client = new QuorateClient<MailHandlers>({ managers, token: process.env.QUORATE_TOKEN });

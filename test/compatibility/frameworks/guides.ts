@@ -117,7 +117,9 @@ export async function checkWebhookGuide(project: Project): Promise<void> {
 /** Runs the outbox's tests and its guide on a private PostgreSQL server, which has no TCP port. */
 export async function checkOutbox(project: Project): Promise<void> {
   writeFiles(project, STACK_PAGES.transactions, 'outbox');
-  await project.run(`${TSC} --skipLibCheck --module nodenext outbox/*.mts`);
+  await project.run(
+    `${TSC} --skipLibCheck --module nodenext --rewriteRelativeImportExtensions outbox/*.mts`,
+  );
 
   const home = mkdtempSync(join(tmpdir(), 'quorate-postgres-'));
   // PostgreSQL refuses to run as root.
@@ -133,7 +135,7 @@ export async function checkOutbox(project: Project): Promise<void> {
   const psql = (args: string) => run(`${POSTGRES}/psql -At -v ON_ERROR_STOP=1 ${args}`);
 
   async function order(): Promise<void> {
-    const id = (await run('node outbox/order.mjs')).stdout.trim();
+    const id = (await run('node outbox/order.mts')).stdout.trim();
     await until('the relay', async () => (await psql('-c "table outbox"')).stdout === '');
     assert.equal((await project.cluster.client.getTask(id)).group, 'customer-7');
   }
@@ -146,7 +148,7 @@ export async function checkOutbox(project: Project): Promise<void> {
     await psql('-f outbox/commit-order.sql -c "drop table parcels, saved, accounts"');
     await run('node outbox/outbox.test.mjs --commit-order');
 
-    void run('node outbox/relay.mjs');
+    void run('node outbox/relay.mts');
     await order();
 
     await psql('-c "drop function outbox_assign_position cascade"');

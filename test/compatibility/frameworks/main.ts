@@ -262,10 +262,12 @@ const CHECKS: Record<string, () => Promise<unknown>> = {
   },
 
   async fastify() {
-    await run(`${TSC} --skipLibCheck --module nodenext fastify-mail/*.mts`);
-    await run('node fastify-mail/app.test.mjs');
+    await run(
+      `${TSC} --skipLibCheck --module nodenext --noEmit --allowImportingTsExtensions fastify-mail/*.mts`,
+    );
+    await run('node fastify-mail/app.test.mts');
 
-    const app = run('PORT=0 node fastify-mail/main.mjs');
+    const app = run('PORT=0 node fastify-mail/main.mts');
     const url = `${await nextOutput(app.child)}/signups`;
     const sent = nextOutput(app.child);
     await fetch(url, {

@@ -166,7 +166,7 @@ async function killLeaders(
 }
 
 t.test(
-  `${KILLS} leaders are killed under load: every acknowledged task completes once, and epochs only grow (P1)`,
+  `${KILLS} leaders are killed under load: every acknowledged task completes once, and epochs only grow`,
   { timeout: 0 },
   async (t) => {
     const cluster = await TestCluster.start(t);

@@ -46,7 +46,7 @@ const isPaused = async () => (await client.schedules.get('report')).paused;
 
 for (const [name, pause] of Object.entries(CLIENTS)) {
   const options = name.startsWith('Python') ? NEEDS_PYTHON : {};
-  await t.test(`P4: a late request from ${name} undoes no later call`, options, async (t) => {
+  await t.test(`a late request from ${name} undoes no later call`, options, async (t) => {
     const proxy = await startProxy(t, local.addressOf(await findFollower()), local.credentials);
     const captured = proxy.captureRequest(/pause$/);
     await pause(proxy.address);

@@ -25,7 +25,7 @@ const getExamples = (document: string): [string, string][] =>
 const AROUND = `
 import type { Static as StaticOf, TSchema as AnySchema } from 'typebox';
 import type { QuorateClient as Client, Worker as AnyWorker, StandardSchema as Standard } from 'quorate-cluster';
-import type { jobs as theirs } from './programs/jobs.js';
+import type theirs from './programs/jobs.ts';
 declare global {
   const { defineHandlers, QuorateClient }: typeof import('quorate-cluster');
   const { Value }: typeof import('typebox/value');
@@ -96,13 +96,18 @@ t.test(
     });
 
     const sources: string[] = [];
-    mkdirSync(join(folder, 'programs'), { recursive: true });
-    const examples = [...getExamples('docs/guides/handlers.md'), ...getExamples('README.md')];
-    t.same(examples.map(([name]) => name).sort(), ['app.ts', 'jobs.ts', 'resize.mts', 'worker.ts']);
-    for (const [name, text] of examples) {
-      const source = join(folder, 'programs', name);
-      writeFileSync(source, text.replaceAll('127.0.0.1:7101', `127.0.0.1:${api}`));
-      sources.push(source);
+    for (const [page, subfolder, names] of [
+      ['docs/guides/handlers.md', 'programs', ['jobs.ts', 'worker.ts', 'app.ts']],
+      ['README.md', 'readme', ['jobs.ts', 'app.ts']],
+    ] as const) {
+      mkdirSync(join(folder, subfolder), { recursive: true });
+      const examples = new Map(getExamples(page));
+      t.same([...examples.keys()], [...names]);
+      for (const [name, text] of examples) {
+        const source = join(folder, subfolder, name);
+        writeFileSync(source, text.replaceAll('127.0.0.1:7101', `127.0.0.1:${api}`));
+        sources.push(source);
+      }
     }
 
     writeFileSync(join(folder, 'around.d.ts'), AROUND);
@@ -118,7 +123,7 @@ t.test(
     t.ok(fragments > 8, `${fragments} fragments`);
 
     const options =
-      '--ignoreConfig --pretty false --strict --skipLibCheck --target es2025 --module nodenext --types node'.split(
+      '--ignoreConfig --pretty false --strict --skipLibCheck --target es2025 --module nodenext --types node --noEmit --rewriteRelativeImportExtensions'.split(
         ' ',
       );
     const compiled = await run([
@@ -128,15 +133,15 @@ t.test(
     ]).ended;
     t.equal(compiled.output, '');
 
-    // The compiled worker and application run against a real manager.
+    // The worker and the application run as they are, against a real manager.
     await cluster.start(1);
-    const worker = run([join(folder, 'programs', 'worker.js')]);
+    const worker = run([join(folder, 'programs', 'worker.ts')]);
     t.teardown(async () => {
       worker.child.kill('SIGTERM');
       await worker.ended;
     });
 
-    const app = await run([join(folder, 'programs', 'app.js')]).ended;
+    const app = await run([join(folder, 'programs', 'app.ts')]).ended;
     t.equal(
       app.output,
       'a.jpg is 640 wide\nsucceeded\n2 more\nthere is no file without a name, after 1 attempt\n',

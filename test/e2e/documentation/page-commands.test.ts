@@ -52,7 +52,8 @@ const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
     /^docs\/operations\/alerts.md, (A command cannot be applied|A controller fails):/,
   'not run: they build, test and publish this repository':
     /^(README.md, Quorate:|docs\/internals\/releasing.md,)/,
-  'run by test/e2e/package/readme.long.ts': /^README.md, (Install|Three managers, .*|A job):/,
+  'run by test/e2e/package/readme.long.ts':
+    /^README.md, (Install|A job|Features|Three managers, .*):/,
   'run by test/e2e/package/tutorial.long.ts': /^docs\/tutorial.md,/,
   'not run: a global install changes the machine': /^docs\/.*npm install --global/,
   'not run: they need a running systemd (test/unit/deploy/systemd.slow.test.ts checks the units)':
@@ -167,7 +168,7 @@ t.test(
       'worker --device': 'worker --secrets secrets --device',
       // The stand-in for train.py prints its secret, and a masked stdout would give the exit code 74.
       '-- python3 train.py': '--as-log -- python3 train.py',
-      'handlers.js': `'${join(import.meta.dirname, '../../../src/cli/lib/sample-handlers.ts')}'`,
+      'jobs.ts': `'${join(import.meta.dirname, '../../../src/cli/lib/sample-handlers.ts')}'`,
     };
     const page = (path: string): Promise<string> => follow(terminal, path, { replace });
 

@@ -29,7 +29,7 @@ const blocksIn = (...languages: string[]): Block[] =>
 const RUNNER = `
 import * as quorate from 'quorate-cluster';
 import { Value } from 'typebox/value';
-import jobs from './handlers.js';
+import jobs from './jobs.ts';
 
 const managers = [process.argv[2]];
 const client = new quorate.QuorateClient({ managers });
@@ -87,7 +87,7 @@ t.test(
         join(terminal.home, 'node_modules', name),
       );
     write('package.json', '{"type":"module"}');
-    write('handlers.js', 'export default { resize: async () => null };');
+    write('jobs.ts', 'export default { resize: async () => null };');
     write('runner.js', RUNNER);
     // The fragment of docs/operations/tls.md reads two tokens, but does not connect.
     await terminal.run('quorate init --data-dir unused --out submit-token');

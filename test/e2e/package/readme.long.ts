@@ -5,7 +5,7 @@
 
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { chmodSync, readFileSync, writeFileSync } from 'node:fs';
+import { chmodSync, existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { skipIfDefaultPortsAreTaken } from '../../support/default-ports.ts';
 import { temporary } from '../../support/e2e/cluster.ts';
@@ -13,9 +13,10 @@ import { BLOCKS } from '../../support/e2e/pages.ts';
 import t from '../../support/exact-tap.ts';
 import { usePackedFile } from '../../support/own-package.ts';
 import { packageRoot } from '../../support/package-root.ts';
+import { containing } from '../../support/pattern.ts';
 import { waitFor } from '../../support/wait.ts';
 import { expectCleanupAfterCtrlC } from './ctrl-c.ts';
-import { getNpmEnvironment, toPattern } from './examples.ts';
+import { getNpmEnvironment } from './examples.ts';
 import { Job } from './job.ts';
 
 t.setTimeout(600_000);
@@ -54,7 +55,21 @@ t.test('the examples of README.md print what it shows', { skip }, async (t) => {
   // Other tests use this build, so it must not be made again.
   const packed = await start(`${pack} --ignore-scripts`, packageRoot()).finish();
   t.match(packed, /^\S+\.tgz\n$/, 'npm pack prints one line');
-  await start(install.join('\n'), home).finish();
+  t.notMatch(await start(install.join('\n'), home).finish(), /warn/, 'npm has no warning');
+
+  const [jobs = '', app = '', command = '', printed = '', onDev = ''] = getBlocks('A job');
+  writeFileSync(join(project, 'jobs.ts'), jobs);
+  writeFileSync(join(project, 'app.ts'), app);
+  t.equal(await run(command), printed, 'the job in an agent');
+
+  const [startDev = '', runJob = ''] = toCommands(onDev);
+  const dev = start(startDev);
+  await dev.until('the cluster', () => dev.stdout.includes('ready: '));
+  t.match(await run(runJob), containing(printed.trim()), 'the job under quorate dev');
+  t.match(await run('npx quorate tasks'), /succeeded +node-\d /, 'on a worker of that cluster');
+  await run(getBlocks('Features').join(''));
+  t.ok(existsSync(join(project, 'sweep/results/0/files/out')), 'the sweep has its results');
+  await dev.stop('SIGINT');
 
   const [servers, scrape = '', shown, stop] = getBlocks('Three managers, a worker and a scrape');
   // This shell starts the servers, waits for Enter, and runs the README's command that stops them.
@@ -65,17 +80,13 @@ t.test('the examples of README.md print what it shows', { skip }, async (t) => {
   cluster.pressEnter();
   await cluster.finish();
 
-  const [job = '', command = '', printed = ''] = getBlocks('A job');
-  writeFileSync(join(project, 'resize.mts'), job);
-  t.match(await run(command), toPattern(printed), 'A job');
-
+  t.comment('applications that use tsx');
+  await run('npm install tsx');
   await expectCleanupAfterCtrlC(t, project);
 
-  t.comment('the job example without its last line, under a file watcher');
-  const file = join(project, 'resize.mts');
-  const program = readFileSync(file, 'utf8').replace('await close();', '');
-  writeFileSync(file, program);
-  const watcher = spawn('node_modules/.bin/tsx', ['watch', file], { cwd: project });
+  t.comment('the job example, with an agent that stays open, under a file watcher');
+  writeFileSync(join(project, 'app.ts'), app.replace('await using', 'const'));
+  const watcher = spawn('node_modules/.bin/tsx', ['watch', 'app.ts'], { cwd: project });
   const exited = once(watcher, 'exit');
   t.teardown(() => watcher.kill() && exited);
 
@@ -85,9 +96,9 @@ t.test('the examples of README.md print what it shows', { skip }, async (t) => {
       output += text;
     });
 
-  for (const width of ['640', '641', '642']) {
-    if (width !== '640') writeFileSync(file, program.replace('640', width));
-    const line = `a.jpg is ${width} pixels wide`;
+  for (const size of ['small', 'tiny', 'large']) {
+    if (size !== 'small') writeFileSync(join(project, 'jobs.ts'), jobs.replace('small', size));
+    const line = `${size}-a.jpg`;
     await t.resolves(
       waitFor(
         line,

@@ -16,18 +16,18 @@ import { getNpmEnvironment } from './examples.ts';
 
 t.setTimeout(0);
 
-const [PROGRAM = '', COMMAND = '', OUTPUT] = BLOCKS.filter(
+const [HANDLERS = '', PROGRAM = '', COMMAND = '', OUTPUT] = BLOCKS.filter(
   ({ page, heading }) => page === 'README.md' && heading === 'A job',
 ).map(({ text }) => text);
 
 /** If the package had no types, or only `any`, the compiler would miss the expected error. */
 const TYPED_PROGRAM = `${PROGRAM}
 // @ts-expect-error
-await client.run('resize', { path: 1 });`;
+await agent.client.run('resize', { path: 1 });`;
 
 function createProject(t: Test) {
   const cwd = temporary(t);
-  writeFileSync(join(cwd, 'package.json'), '{ "private": true }\n');
+  writeFileSync(join(cwd, 'package.json'), '{ "private": true, "type": "module" }\n');
 
   const env = { PATH: process.env['PATH'], HOME: temporary(t), ...getNpmEnvironment() };
   const options = { cwd, env, encoding: 'utf8', stdio: 'pipe' } as const;
@@ -39,13 +39,14 @@ function createProject(t: Test) {
 }
 
 function expectWorkingPackage(t: Test, { cwd, run, attempt }: ReturnType<typeof createProject>) {
-  writeFileSync(join(cwd, 'resize.mts'), PROGRAM);
+  writeFileSync(join(cwd, 'jobs.ts'), HANDLERS);
+  writeFileSync(join(cwd, 'app.ts'), PROGRAM);
   t.equal(run(COMMAND), OUTPUT, 'the first job');
   t.equal(run('node_modules/.bin/quorate --version'), `${packageVersion()}\n`);
 
   writeFileSync(join(cwd, 'typed.mts'), TYPED_PROGRAM);
   const modules = join(packageRoot(), 'node_modules');
-  const flags = `--noEmit --strict --module nodenext --types node --typeRoots '${modules}/@types'`;
+  const flags = `--noEmit --strict --module nodenext --rewriteRelativeImportExtensions --types node --typeRoots '${modules}/@types'`;
   const { status, stdout } = attempt(`'${modules}/.bin/tsc' ${flags} typed.mts`);
   t.same({ status, stdout }, { status: 0, stdout: '' }, 'the types');
 }
@@ -53,7 +54,7 @@ function expectWorkingPackage(t: Test, { cwd, run, attempt }: ReturnType<typeof 
 t.test('from the packed file', async (t) => {
   const project = createProject(t);
   project.run(`npm pack --ignore-scripts '${packageRoot()}'`);
-  project.run(`npm install ./${PACKED_FILE} zod tsx`);
+  project.run(`npm install ./${PACKED_FILE} zod`);
 
   expectWorkingPackage(t, project);
 });
@@ -63,7 +64,7 @@ t.test('from a git URL', async (t) => {
 
   await t.test('into a project, even with --omit=dev', async (t) => {
     const project = createProject(t);
-    project.run(`npm install --omit=dev ${url} zod tsx`);
+    project.run(`npm install --omit=dev ${url} zod`);
 
     expectWorkingPackage(t, project);
   });

@@ -40,10 +40,10 @@ t.test('the tutorial prints what it shows, and the kill of the leader loses no t
     writeFileSync(join(shop, /^\/\/ (\S+)\n/.exec(text)?.[1] as string), text);
   const untilShown = (job: Job, shown: string, from = 0): Promise<unknown> =>
     job.until(shown, () => toPattern(shown).test(job.stdout.slice(from)));
-  // tsx ignores types, but the reader's editor does not.
+  // Node.js ignores types, but the reader's editor does not.
   const checkTypes = (): Promise<string> =>
     start(
-      `'${join(packageRoot(), 'node_modules/.bin/tsc')}' --noEmit --strict --skipLibCheck --module nodenext --types node *.ts`,
+      `'${join(packageRoot(), 'node_modules/.bin/tsc')}' --noEmit --strict --skipLibCheck --module nodenext --rewriteRelativeImportExtensions --types node *.ts`,
     ).finish();
 
   t.comment('1. Install');

@@ -177,9 +177,7 @@ const cluster: readonly Mutant[] = [
       },
     ],
     checkers: [
-      unit(
-        'a report that is not for the current attempt gets the right verdict and has no effect (P3)',
-      ),
+      unit('a report that is not for the current attempt gets the right verdict and has no effect'),
       unit('a task is submitted, assigned'),
       sim('quiet', 3, 'invariants', 'one completion'),
     ],
@@ -199,9 +197,7 @@ const cluster: readonly Mutant[] = [
     'src/cluster/commands/tasks/reports.ts',
     'if (task !== undefined && task.status.epoch === item.epoch) {',
     'if (task !== undefined) {',
-    unit(
-      'a report that is not for the current attempt gets the right verdict and has no effect (P3)',
-    ),
+    unit('a report that is not for the current attempt gets the right verdict and has no effect'),
     sim('workers', 10, 'stale report', 'one completion'),
   ),
   mutant(

@@ -119,7 +119,7 @@ function isLinearizable(seed: number, removed: Partial<WriteStamp> = {}): Promis
   });
 }
 
-t.test('P4: a request that arrives late undoes no acknowledged call', async (t) => {
+t.test('a request that arrives late undoes no acknowledged call', async (t) => {
   for (let seed = FIRST_SEED; seed < FIRST_SEED + SEEDS; seed++)
     t.ok(await isLinearizable(seed), `FIRST_SEED=${seed} LATE_SEEDS=1`);
 });

@@ -9,7 +9,7 @@
  * Each assignment gets the next *epoch*, starting at 1, and the epoch 0 stands for a refusal. Each
  * registration of a node gets the next *session*. `reportAs(node, session, task, epoch, state)`
  * sends a report with any of these. `leader.take()` starts a write of the changed records, and
- * `leader.durable()` completes it. P2 and P3 are guarantees in README.md.
+ * `leader.durable()` completes it.
  */
 
 import { MAX_PAUSES } from '../../../../../src/cluster/commands/queues/pause.ts';
@@ -206,7 +206,7 @@ t.test(
 );
 
 t.test(
-  'a repeated submit returns the same task, and a different task with its id is rejected (P2)',
+  'a repeated submit returns the same task, and a different task with its id is rejected',
   async (t) => {
     const request = {
       run: { type: 'exec', argv: ['sh', '-c', 'true'], env: { B: '2', A: '1' }, cwd: '/tmp' },
@@ -494,7 +494,7 @@ t.test('the final state of a cancelled task depends on how its attempt ends', as
 });
 
 t.test(
-  'a report that is not for the current attempt gets the right verdict and has no effect (P3)',
+  'a report that is not for the current attempt gets the right verdict and has no effect',
   async (t) => {
     const cluster = new Cluster();
     cluster.submit('a', { backoff: { delay: 0 }, maxAttempts: 1000 });

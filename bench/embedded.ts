@@ -23,6 +23,7 @@ import {
 } from '../test/support/report.ts';
 import { takeTurns, WARM_UP_OPTION, warmUp } from '../test/support/turns.ts';
 import { startRedis } from './support/redis.ts';
+import { readVersions } from './support/versions.ts';
 
 const { values } = parseArgs({
   options: {
@@ -136,4 +137,11 @@ printTable(
   ['', 'Quorate', 'over BullMQ with its Redis', 'over base'],
   rows.map(({ figure, ...row }) => [figure, ...Object.values(row).map(spread)]),
 );
-if (isComplete) writeResult('embedded', { rounds, warmSeconds, seconds, rows });
+if (isComplete)
+  writeResult('embedded', {
+    versions: readVersions('BullMQ', 'Redis'),
+    rounds,
+    warmSeconds,
+    seconds,
+    rows,
+  });

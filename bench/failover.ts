@@ -20,6 +20,7 @@ import { takeTurns } from '../test/support/turns.ts';
 import { EtcdProcesses } from './support/etcd.ts';
 import { importPackage } from './support/package.ts';
 import { QuorateProcesses } from './support/quorate.ts';
+import { readVersions } from './support/versions.ts';
 
 const { values } = parseArgs({
   options: { kills: { type: 'string', default: '20' }, base: { type: 'string' } },
@@ -145,6 +146,7 @@ if (base !== null)
   );
 
 writeResult('failover', {
+  versions: readVersions('etcd'),
   kills,
   quorate: of,
   base: base === null ? null : series(before),

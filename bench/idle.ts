@@ -1,12 +1,14 @@
 /**
- * The CPU time of clusters at rest: an agent, one manager with one worker, and three managers with two
- * workers. Beside them run another build, and Nomad if it is installed. All are measured at once.
+ * The CPU time and memory of clusters at rest: an agent, one manager with one worker, and three
+ * managers with two workers. Beside them run another build, and Nomad if it is installed. All are
+ * measured at once.
  * `node bench/idle.ts [--base CLONE] [--warm 60] [--seconds 75]`
  */
 import { join, resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { countWakeUps, cpuMs } from '../test/support/cpu-time.ts';
+import { getAnonymousMiB } from '../test/support/memory.ts';
 import { packageRoot } from '../test/support/package-root.ts';
 import {
   end,
@@ -93,6 +95,7 @@ function measure({ name, size, pids }: System) {
     name,
     ...size,
     cpuMsPerSecond: pids.map((pid, at) => (cpuMs(pid) - (before.cpuMs[at] as number)) / seconds),
+    memoryMiB: pids.map(getAnonymousMiB),
     wakeUpsPerSecond: (sum(pids.map(countWakeUps)) - before.wakeUps) / seconds,
   });
 }
@@ -124,16 +127,18 @@ try {
       '',
       'CPU ms/s',
       'each process',
+      'MiB of each',
       'wake-ups/s',
       'first row of the size / it',
     ],
-    results.map(({ name, managers, workers, cpuMsPerSecond, wakeUpsPerSecond }) => {
+    results.map(({ name, managers, workers, cpuMsPerSecond, memoryMiB, wakeUpsPerSecond }) => {
       const ours = results.find((each) => each.managers === managers)?.cpuMsPerSecond ?? [];
       return [
         `${managers}, ${workers}`,
         name,
         number(sum(cpuMsPerSecond)),
         cpuMsPerSecond.map(number).join(' '),
+        memoryMiB.map(number).join(' '),
         number(wakeUpsPerSecond),
         number(sum(ours) / sum(cpuMsPerSecond)),
       ];

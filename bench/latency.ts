@@ -24,6 +24,7 @@ import { peer } from './support/peers.ts';
 import { startLoad } from './support/programs.ts';
 import { QuorateProcesses } from './support/quorate.ts';
 import { startRedis } from './support/redis.ts';
+import { readVersions } from './support/versions.ts';
 
 const { values } = parseArgs({
   options: {
@@ -145,4 +146,12 @@ printTable(
     ]),
   ),
 );
-writeResult('latency', { rounds, warm, warmSeconds, seconds, ...fleet, results });
+writeResult('latency', {
+  versions: readVersions('BullMQ', 'Redis'),
+  rounds,
+  warm,
+  warmSeconds,
+  seconds,
+  ...fleet,
+  results,
+});

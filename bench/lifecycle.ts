@@ -25,6 +25,7 @@ import { peer, peersInstalled } from './support/peers.ts';
 import { startLoad } from './support/programs.ts';
 import { KEEP_ALL_TASKS, QuorateProcesses } from './support/quorate.ts';
 import { type Redis, startRedis, startReplicatedRedis } from './support/redis.ts';
+import { readVersions } from './support/versions.ts';
 import type { Fleet, FleetTiming } from './support/worker-fleet.ts';
 
 const { values } = parseArgs({
@@ -217,4 +218,12 @@ printTable(
 );
 // A run of some rows must not replace the published results of all.
 if (values.only === undefined && !values['no-peers'])
-  writeResult('lifecycle', { rounds, warm, warmSeconds, tasks, peerTasks, results });
+  writeResult('lifecycle', {
+    versions: readVersions('BullMQ', 'Redis'),
+    rounds,
+    warm,
+    warmSeconds,
+    tasks,
+    peerTasks,
+    results,
+  });

@@ -20,6 +20,7 @@ import { takeTurns, WARM_UP_OPTION, warmUp } from '../test/support/turns.ts';
 import { SLOT_MHZ, startNomad } from './support/nomad.ts';
 import { importPackage } from './support/package.ts';
 import { getJson, QuorateProcesses } from './support/quorate.ts';
+import { readVersions } from './support/versions.ts';
 
 const { values } = parseArgs({
   options: {
@@ -148,7 +149,7 @@ try {
     ['shape', 'Quorate', 'Nomad', 'ratio'],
     rows.map((row) => [row.shape, ...[row.quorate, row.nomad, row.ratio].map(spread)]),
   );
-  writeResult('nomad', { ...values, warmSeconds, rows });
+  writeResult('nomad', { versions: readVersions('Nomad'), ...values, warmSeconds, rows });
 } finally {
   await Promise.all([client.close(), quorate.stop(), nomad.stop()]);
 }

@@ -35,6 +35,7 @@ import { KEEP_ALL_TASKS, QuorateProcesses } from './support/quorate.ts';
 import { startRabbitMq } from './support/rabbitmq.ts';
 import { startRedis } from './support/redis.ts';
 import { delaySyncs } from './support/sync-delay.ts';
+import { readVersions } from './support/versions.ts';
 
 const { values } = parseArgs({
   options: {
@@ -342,9 +343,22 @@ const hasAllRates =
 const settings = { rounds, warm, warmSeconds, seconds, columns: COLUMNS };
 if (values.rabbitmq) {
   if (hasAllRates && !values['slow-syncs'])
-    writeResult('rabbitmq', { ...settings, results: tabulate(3) });
+    writeResult('rabbitmq', {
+      versions: readVersions('RabbitMQ'),
+      ...settings,
+      results: tabulate(3),
+    });
 } else if (values['slow-syncs']) {
-  if (hasAllRates) writeResult('slow-syncs', { ...settings, results: tabulate(3) });
+  if (hasAllRates)
+    writeResult('slow-syncs', {
+      versions: readVersions('BullMQ', 'Redis'),
+      ...settings,
+      results: tabulate(3),
+    });
 } else if (hasAllRates && isWanted(PICKUP)) {
-  writeResult('payloads', { ...settings, results: tabulate(3) });
+  writeResult('payloads', {
+    versions: readVersions('BullMQ', 'Redis'),
+    ...settings,
+    results: tabulate(3),
+  });
 }

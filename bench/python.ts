@@ -24,6 +24,7 @@ import {
 import { takeTurns, WARM_UP_OPTION, warmUp } from '../test/support/turns.ts';
 import { importPackage } from './support/package.ts';
 import { startRedis } from './support/redis.ts';
+import { readVersions } from './support/versions.ts';
 
 const { values } = parseArgs({
   options: {
@@ -133,7 +134,8 @@ try {
     ['Quorate', `Celery ${version}`, 'ratio', 'goals'],
     [[...Object.values(row).map(spread), verdicts.join(', ')]],
   );
-  writeResult('python', { ...values, warmSeconds, version, rows: [row] });
+  const versions = { Celery: version, ...readVersions('Redis') };
+  writeResult('python', { versions, ...values, warmSeconds, rows: [row] });
 } finally {
   await Promise.all([close(), end(celery)]);
   await redis.stop();

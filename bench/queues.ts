@@ -19,6 +19,7 @@ import { takeTurns, WARM_UP_OPTION, warmUp } from '../test/support/turns.ts';
 import { peer } from './support/peers.ts';
 import { startLoad } from './support/programs.ts';
 import { KEEP_ALL_TASKS, QuorateProcesses } from './support/quorate.ts';
+import { readVersions } from './support/versions.ts';
 import type { Fleet } from './support/worker-fleet.ts';
 
 const { values } = parseArgs({
@@ -201,4 +202,10 @@ printTable(
     `${goal}: ${ratio.median >= goal ? 'met' : 'MISSED'}`,
   ]),
 );
-if ('pg-boss'.startsWith(values.only)) writeResult('queues', { ...values, warmSeconds, rows });
+if ('pg-boss'.startsWith(values.only))
+  writeResult('queues', {
+    versions: readVersions('pg-boss', 'PostgreSQL'),
+    ...values,
+    warmSeconds,
+    rows,
+  });

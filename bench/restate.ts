@@ -144,7 +144,7 @@ try {
     rows.map(({ name, ...figures }) => [name, ...Object.values(figures).map(spread)]),
   );
   if (version !== undefined && values.only === '')
-    writeResult('restate', { version, warmSeconds, rows });
+    writeResult('restate', { versions: { Restate: version }, warmSeconds, rows });
 } finally {
   await Promise.all(sides.map((side) => side.stop()));
 }

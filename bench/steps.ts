@@ -24,6 +24,7 @@ import { startLoad } from './support/programs.ts';
 import { QuorateProcesses } from './support/quorate.ts';
 import { measureStepBytes, type Written } from './support/step-bytes.ts';
 import type { StepLoad, StepTiming } from './support/step-load.ts';
+import { readVersions } from './support/versions.ts';
 
 const { values } = parseArgs({
   options: {
@@ -138,7 +139,13 @@ try {
       `ratio ${GOAL}: ${row.ratio.median >= GOAL ? 'met' : 'MISSED'}`,
     ]),
   );
-  writeResult('steps', { ...values, warmSeconds, base: undefined, rows });
+  writeResult('steps', {
+    versions: readVersions('DBOS', 'PostgreSQL'),
+    ...values,
+    warmSeconds,
+    base: undefined,
+    rows,
+  });
 } finally {
   await Promise.all([...sides.map(({ remote }) => remote.end()), dbos?.end()]);
   await Promise.all([...sides.map(({ cluster }) => cluster.stop()), postgres?.stop()]);

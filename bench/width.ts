@@ -5,7 +5,7 @@
  * Each group of rows has new clusters. This needs Linux, python3, openssl and redis-server.
  *
  *   node bench/width.ts [--base BUILD] [--groups bulk,logs] [--only PATTERN] [--rounds 3]
- *                       [--managers 1] [--scales 1] [--write]
+ *                       [--managers 3] [--scales 1] [--write]
  *
  * `--scales 1,3` measures the rows with their inputs at each of these sizes, and lists the rows
  * whose time grows faster than their input.
@@ -23,6 +23,7 @@ import {
   spread,
   writeResult,
 } from '../test/support/report.ts';
+import { readVersions } from './support/versions.ts';
 import { bulk } from './width/groups/bulk.ts';
 import { logs } from './width/groups/logs.ts';
 import { operate } from './width/groups/operate.ts';
@@ -46,7 +47,7 @@ const { values } = parseArgs({
     groups: { type: 'string', default: Object.keys(GROUPS).join(',') },
     only: { type: 'string', default: '' },
     rounds: { type: 'string', default: '3' },
-    managers: { type: 'string', default: '1' },
+    managers: { type: 'string', default: '3' },
     scales: { type: 'string', default: '1' },
     write: { type: 'boolean', default: false },
   },
@@ -122,6 +123,11 @@ let previous: { scale: number; rows: Summary[] } | null = null;
 for (const scale of values.scales.split(',').map(Number)) {
   const rows = await measureAll(scale);
   if (previous !== null) printGrowth(previous.rows, rows, scale / previous.scale);
-  if (values.write && scale === 1) writeResult('width', { managers: values.managers, rows });
+  if (values.write && scale === 1)
+    writeResult('width', {
+      versions: readVersions('BullMQ', 'Redis'),
+      managers: values.managers,
+      rows,
+    });
   previous = { scale, rows };
 }

@@ -17,6 +17,7 @@ import { peer } from './support/peers.ts';
 import { startLoad } from './support/programs.ts';
 import { QuorateProcesses } from './support/quorate.ts';
 import { startRedis } from './support/redis.ts';
+import { readVersions } from './support/versions.ts';
 import type { WorkflowLoad, WorkflowTiming } from './support/workflow-load.ts';
 
 const { values } = parseArgs({
@@ -99,7 +100,13 @@ try {
       `${goals[index]?.[0]}: ${goals[index]?.[1] ? 'met' : 'MISSED'}`,
     ]),
   );
-  writeResult('workflows', { ...values, warmSeconds, ...FLEET, rows: [fanIn, chain] });
+  writeResult('workflows', {
+    versions: readVersions('BullMQ', 'Redis'),
+    ...values,
+    warmSeconds,
+    ...FLEET,
+    rows: [fanIn, chain],
+  });
 } finally {
   await Promise.all([quorate.end(), bullmq?.end()]);
   await Promise.all([cluster.stop(), redis?.stop()]);

@@ -3,7 +3,8 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../support/exact-tap.ts';
 import { packageRoot } from '../support/package-root.ts';
-import { renderSection, SECTION_NAMES, SHOWN_RESULTS } from './figures.ts';
+import { timeSyncs } from '../support/sync-time.ts';
+import { describeHardware, renderSection, SECTION_NAMES, SHOWN_RESULTS } from './figures.ts';
 import { checkFile } from './generated.ts';
 import { listResults, readResult } from './results.ts';
 
@@ -30,4 +31,24 @@ t.test('each result names a committed revision, and its command', async (t) => {
     t.match(release, /^\d+\.\d+\.\d+$/, name);
     t.match(command, /^make bench NAME=/, name);
   }
+});
+
+t.test('the summaries, which are written by hand, name the measured releases', async (t) => {
+  const read = (path: string): string => readFileSync(join(packageRoot(), path), 'utf8');
+  const releases = new Set(listResults().map((name) => readResult(name).release));
+
+  for (const summary of [
+    read('bench/README.md').split('\n## ')[0],
+    /^## Speed\n\n.*/m.exec(read('README.md'))?.[0],
+  ])
+    t.same(new Set(summary?.match(/\b\d+\.\d+\.\d+\b/g)), releases, 'rewrite the summary');
+});
+
+t.test('the method has the memory and the sync time, if a result records them', async (t) => {
+  const machine = { cores: 2, cpu: 'any', node: 'v26.0.0' };
+  const recorded = [0.5, 2, 1].map((syncMs) => ({ ...machine, memoryGiB: 7.75, syncMs }));
+
+  t.same(describeHardware([machine]), []);
+  t.match(describeHardware([machine, ...recorded]), [/7\.8 GiB .* 1\.00 \(0\.500 \.\. 2\.00\) ms/]);
+  t.equal(timeSyncs().filter((ms) => ms >= 0).length, 200);
 });

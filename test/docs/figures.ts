@@ -1,7 +1,7 @@
 /** The tables of bench/README.md. Each row takes one figure from a recorded result. */
-import { number, ratios, type Series, spread } from '../support/report.ts';
+import { number, ratios, type Series, series, spread } from '../support/report.ts';
 import { formatTable } from './generated.ts';
-import { listResults, type ResultName, readResult } from './results.ts';
+import { listResults, type Provenance, type ResultName, readResult } from './results.ts';
 
 /** The cells of a row, apart from its label. */
 interface Figure {
@@ -90,6 +90,13 @@ function idle(managers: number): Figure {
   return { source: 'idle', cells: [number(cpuMsPerSecond.reduce((a, b) => a + b) / 10)] };
 }
 
+/** The largest of three managers. */
+function idleMemory(): Figure {
+  const { memoryMiB } = find(readResult('idle').results, 'managers', 3);
+  return { source: 'idle', cells: [number(Math.max(...memoryMiB.slice(0, 3)))] };
+}
+
+const widthManagers = readResult('width').managers === '1' ? 'one manager' : 'three managers';
 const celery = readResult('python').rows[0];
 const dbos = find(readResult('steps').rows, 'managers', 3);
 const nomad = find(readResult('nomad').rows, 'shape', 'a job for each program');
@@ -121,17 +128,17 @@ const TABLES: Readonly<Record<string, { header: string[]; rows: Row[] }>> = {
     header: ['less is better', 'Quorate', 'BullMQ', 'ratio'],
     rows: [
       ['from submit to start at 300 tasks a second, ms', latency('p50Ms')],
-      ['the same, 99th percentile', latency('p99Ms')],
       [
-        "from submit to start in the managers' first minute, ms",
+        "the same in the managers' first minute, ms",
         payload('payloads', "submit to start in the managers' first minute, ms"),
       ],
+      ['from submit to start, 99th percentile, ms', latency('p99Ms')],
       ['embedded agent: time to start up, ms', embedded('start to the first result, ms')],
       ['embedded agent: memory at rest, MiB', embedded('memory at rest, MiB')],
     ],
   },
   everyday: {
-    header: ['milliseconds, with one manager', 'Quorate', 'BullMQ', 'ratio'],
+    header: [`milliseconds, with ${widthManagers}`, 'Quorate', 'BullMQ', 'ratio'],
     rows: [
       command('submit 100,000 tasks from a file', 'submit: 100000 tasks, quorate submit --file'),
       ['5,000 submits at once from async Python', everyday('submit: 5000 at once, async Python')],
@@ -196,6 +203,7 @@ const TABLES: Readonly<Record<string, { header: string[]; rows: Row[] }>> = {
     rows: [
       ['an agent at rest, % of a core', idle(1)],
       ['three managers and two workers at rest, % of a core', idle(3)],
+      ...unlessOld('idle', () => [['the memory of one of those managers, MiB', idleMemory()]]),
       [
         'waiting tasks of 1 KiB that fit into a heap of 256 MiB',
         own('waiting', 'reminders in a heap of 256 MiB'),
@@ -220,36 +228,64 @@ export const SHOWN_RESULTS: readonly ResultName[] = [
   ...new Set(Object.values(TABLES).flatMap(({ rows }) => rows.map(([, { source }]) => source))),
 ].sort();
 
-function describeMachine(): string {
-  const results = listResults().map(readResult);
-  const listDistinct = (texts: string[]): string => [...new Set(texts)].join(' and ');
-  const releases = listDistinct(results.map(({ release }) => release));
-  const machines = listDistinct(
-    results.map(({ machine }) => `${machine.cores} cores (${machine.cpu})`),
-  );
-  const machine = `We measured Quorate ${releases} on a virtual machine with ${machines}.`;
+/** What is known of the old results: bench/peers of their revision, and their field `version`. */
+const OLD_VERSIONS: Partial<Record<ResultName, Provenance['versions']>> = {
+  lifecycle: { BullMQ: '6.9.14' },
+  python: { Celery: '5.2.6' },
+  queues: { 'pg-boss': '12.45.0' },
+  restate: { Restate: '1.8.1' },
+  steps: { DBOS: '5.3.0' },
+};
 
-  if (!listResults().some(hasOldMethod)) return machine;
-  return `${machine} For the results of ${OLD_METHOD_RELEASE}, the systems took turns in a fixed or alternating order, and had only a few rounds to warm up, so those rates may be lower than a warm cluster's.`;
+const OLD_METHOD = `The results of ${OLD_METHOD_RELEASE} do not record the machine's memory, its disk's sync time, or the versions of Redis, PostgreSQL, RabbitMQ, Nomad and etcd. Their systems took turns in a fixed or alternating order, and had only a few rounds to warm up, so those rates may be lower than a warm cluster's.`;
+
+const listDistinct = (texts: readonly string[]): string =>
+  new Intl.ListFormat('en-GB').format(new Set(texts));
+
+function describeVersions(): string {
+  const versions = listResults().flatMap((name) =>
+    Object.entries((hasOldMethod(name) ? OLD_VERSIONS[name] : readResult(name).versions) ?? {}),
+  );
+  return `The other systems were ${listDistinct(versions.map((pair) => pair.join(' ')).sort())}.`;
+}
+
+/** Describes what the results have recorded of the machine's memory and disk. */
+export function describeHardware(machines: readonly Provenance['machine'][]): string[] {
+  const memories = machines.flatMap(({ memoryGiB }) => memoryGiB?.toFixed(1) ?? []);
+  const syncs = series(machines.flatMap(({ syncMs }) => syncMs ?? []));
+  if (memories.length === 0) return [];
+
+  return [
+    `The machine has ${listDistinct(memories)} GiB of memory, and its disk syncs an append of 4 KiB in ${spread(syncs)} ms.`,
+  ];
+}
+
+function describeMethod(): string {
+  const results = listResults().map(readResult);
+  const machines = results.map(({ machine }) => machine);
+  const releases = listDistinct(results.map(({ release }) => release));
+  const nodes = listDistinct(machines.map(({ node }) => node.slice(1)));
+  const processors = listDistinct(machines.map(({ cores, cpu }) => `${cores} cores (${cpu})`));
+
+  return [
+    `We measured Quorate ${releases} under Node.js ${nodes}, on a virtual machine with ${processors}.`,
+    ...describeHardware(machines),
+    describeVersions(),
+    ...(listResults().some(hasOldMethod) ? [OLD_METHOD] : []),
+  ].join(' ');
 }
 
 function tabulateCommands(): string {
   const rows = listResults().map((name) => {
-    const { command, machine, release, warmSeconds = '' } = readResult(name);
-    return [
-      name,
-      `\`${command}\``,
-      release,
-      `${warmSeconds}`,
-      `${Number.parseInt(machine.node.slice(1), 10)}`,
-    ];
+    const { command, release } = readResult(name);
+    return [name, `\`${command}\``, release];
   });
-  return formatTable(['result', 'command', 'release', 'warm-up, s', 'Node.js'], rows);
+  return formatTable(['result', 'command', 'release'], rows);
 }
 
 /** Returns the text that belongs between the page's markers with this name. */
 export function renderSection(name: string): string {
-  if (name === 'machine') return describeMachine();
+  if (name === 'machine') return describeMethod();
   if (name === 'commands') return tabulateCommands();
 
   const table = TABLES[name];

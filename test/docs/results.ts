@@ -12,7 +12,16 @@ export interface Provenance {
   readonly command: string;
   /** The load that each side had before a rate was measured. */
   readonly warmSeconds?: number;
-  readonly machine: { readonly cores: number; readonly cpu: string; readonly node: string };
+  /** The versions of the other systems, by their names. */
+  readonly versions?: Readonly<Record<string, string>>;
+  readonly machine: {
+    readonly cores: number;
+    readonly cpu: string;
+    readonly node: string;
+    readonly memoryGiB?: number;
+    /** The median time that the disk takes to sync an append of 4 KiB. */
+    readonly syncMs?: number;
+  };
 }
 
 type Beside<Peer extends string, Each = Series> = Record<'quorate' | Peer | 'ratio', Each>;
@@ -30,6 +39,7 @@ interface Results {
   embedded: { rows: { figure: string; quorate: Series; overBullmq: Series }[] };
   workflows: { rows: ({ shape: string } & Beside<'bullmq'>)[] };
   width: {
+    managers: string;
     rows: (Record<'title' | 'yardstickName', string> &
       Record<'ms' | 'yardstickMs' | 'overYardstick', Series>)[];
   };
@@ -39,7 +49,9 @@ interface Results {
   nomad: { rows: ({ shape: string } & Beside<'nomad'>)[] };
   python: { rows: Beside<'celery'>[] };
   failover: Beside<'etcd'>;
-  idle: { results: { name: string; managers: number; cpuMsPerSecond: number[] }[] };
+  idle: {
+    results: { name: string; managers: number; cpuMsPerSecond: number[]; memoryMiB: number[] }[];
+  };
   waiting: OwnRows;
   restart: OwnRows;
 }

@@ -7,6 +7,12 @@ import { end, freePorts, remove, start, temporary, waitFor } from './processes.t
 
 const ROOT = '/usr/lib/postgresql';
 
+/** The folder with the programs of the newest PostgreSQL, if one is installed. */
+export const findPostgres = (): string | undefined =>
+  (existsSync(ROOT) ? readdirSync(ROOT) : [])
+    .map((version) => join(ROOT, version, 'bin'))
+    .findLast((folder) => existsSync(join(folder, 'postgres')));
+
 /** Resolves with null if it is not installed. */
 export async function startPostgres(): Promise<{
   readonly port: number;
@@ -14,9 +20,7 @@ export async function startPostgres(): Promise<{
   cpuMs(): number;
   stop(): Promise<void>;
 } | null> {
-  const bin = (existsSync(ROOT) ? readdirSync(ROOT) : [])
-    .map((version) => join(ROOT, version, 'bin'))
-    .findLast((folder) => existsSync(join(folder, 'postgres')));
+  const bin = findPostgres();
   if (bin === undefined) return null;
 
   const cwd = temporary('postgres');

@@ -4,11 +4,12 @@
  */
 import { execFileSync } from 'node:child_process';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
-import { cpus, loadavg } from 'node:os';
+import { cpus, loadavg, totalmem } from 'node:os';
 import { basename, join } from 'node:path';
 import Table from 'cli-table3';
 import { packageRoot } from './package-root.ts';
 import { cpuTimes, stolenShare } from './stolen.ts';
+import { timeSyncs } from './sync-time.ts';
 
 const cpuAtStart = cpuTimes();
 
@@ -85,6 +86,8 @@ export function writeResult(name: string, result: object): void {
   const machine = {
     cores: cpus().length,
     cpu: cpus()[0]?.model ?? 'unknown',
+    memoryGiB: totalmem() / 2 ** 30,
+    syncMs: series(timeSyncs()).median,
     node: process.version,
     loadAverage: loadavg(),
     stolenShare: stolen,

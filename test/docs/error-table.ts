@@ -49,7 +49,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   certificateUntrusted: [
     'api',
     'The certificate was signed by another CA, was issued to someone else, or belongs to a manager that is not a member of the cluster',
-    'Check the address and the token, then let the machine join the cluster again. See [tls.md](../operations/tls.md)',
+    'Check the address and the token, then let the machine join the cluster again. See [tls.md](../operations/tls.md#tokens)',
   ],
   certificateRevoked: [
     'api',
@@ -361,12 +361,12 @@ export const ERRORS: Record<CliCode, Entry> = {
   managerTooOld: [
     'api',
     'A worker has connected to a manager of a release that the worker does not support. The worker has not registered',
-    '[Upgrade the managers](../operations/upgrade.md) before the workers',
+    '[Upgrade the managers](../operations/upgrade.md#finish-the-upgrade) before the workers',
   ],
   upgradeUnfinished: [
     'api',
     'A task uses a field that needs a newer cluster version, or `quorate upgrade finish` found a manager that is not upgraded. Nothing was changed',
-    'Finish upgrading the managers. See [upgrade.md](../operations/upgrade.md)',
+    'Finish upgrading the managers. See [upgrade.md](../operations/upgrade.md#finish-the-upgrade)',
   ],
   membershipChangeInProgress: [
     'api',
@@ -471,7 +471,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   invalidHandlers: [
     'cli',
     'The file given in `--handlers` cannot be loaded, or contains no handlers',
-    'Use an ES module whose default export is `defineHandlers({...})`. See [handlers.md](../guides/handlers.md)',
+    'Use an ES module whose default export is `defineHandlers({...})`. See [handlers.md](../guides/handlers.md#threads)',
   ],
   devFailed: [
     'cli',

@@ -34,7 +34,7 @@ export const COLLECT = option(list(PATTERN, 32), {
   default: [],
   description:
     "The files and folders that the node keeps after a success, as shell patterns within the command's working directory. Each pattern must match a file",
-  see: 'batch-jobs.md',
+  see: 'batch-jobs.md#collect-files',
   syntax: 'pattern',
   since: 12,
   preview: true,

@@ -182,7 +182,7 @@ export const TASK_ROWS = {
     description:
       'How many attempts may fail or time out before the task fails. With 1, the task is not repeated after a lost attempt either, unless the task sets maxLostAttempts',
     defaultText: '3, or 1 for quorate run',
-    see: 'attempts.md',
+    see: 'attempts.md#configure-retries',
     traits: ['toWorker', 'queueDefault'],
   }),
   maxLostAttempts: option(integer(0, 1000), {
@@ -234,7 +234,7 @@ export const TASK_ROWS = {
     default: 0,
     description:
       'How long the node keeps the full log of an attempt after the attempt has ended, if there is space. With 0, the log is kept for seven days after a success, and otherwise for a day',
-    see: 'logs.md',
+    see: 'logs.md#how-long-logs-are-kept',
     traits: ['toWorker', 'queueDefault', 'service'],
   }),
   resources: option(RESOURCES, {

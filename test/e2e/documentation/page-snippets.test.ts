@@ -89,9 +89,6 @@ t.test(
     write('package.json', '{"type":"module"}');
     write('jobs.ts', 'export default { resize: async () => null };');
     write('runner.js', RUNNER);
-    // The fragment of docs/operations/tls.md reads two tokens, but does not connect.
-    await terminal.run('quorate init --data-dir unused --out submit-token');
-    await terminal.run('cp submit-token worker-token');
 
     const printed: Record<string, string> = {};
     // Named files are programs. Three copies need three machines, which agent.test.ts imitates.

@@ -324,8 +324,9 @@ class QuorateClient:
     def cancel(self, id: str, *, reason: str | None = None, force: bool = False) -> Task:
         """Cancels a task or workflow.
 
-        A running task ends when its code has stopped. With `force`, the task ends at once. Raises
-        QuorateError: taskNotFound, taskFinished.
+        A running task ends when its code has stopped. With `force`, the task ends at once. If the task
+        has ended with its undoing outstanding, the cancel begins that undoing, even after a child's
+        irreversible step. Raises QuorateError: taskNotFound, taskFinished.
         """
         require_booleans(force=force)
         body: dict[str, Any] = {"force": force}

@@ -320,6 +320,7 @@ export class HandlerAttempt implements RunningAttempt, AttemptOfRun, StoppableAt
         if (timeout > 0) port.pauseTimeout(length).catch(() => {});
       },
       restartTimeout: () => this.restartTimeout(),
+      warn: (text) => this.#warn(text),
       resume: (write) => this.hooks.resume?.(this.taskId, this.epoch, write),
       onEnd: (end) => this.#onRunEnd(end),
     };
@@ -393,6 +394,11 @@ export class HandlerAttempt implements RunningAttempt, AttemptOfRun, StoppableAt
       if (!hasFailed) return;
     }
     this.signals.abort(new StoppedError('superseded', 'the attempt has failed'));
+  }
+
+  #warn(text: string): void {
+    this.hooks.output.write('stderr', Buffer.from(`${text}\n`));
+    this.#logger.log('warn', text, { taskId: this.taskId, epoch: this.epoch });
   }
 
   logLateError(error: unknown, epoch: number): void {

@@ -7,7 +7,7 @@ import { ONCE, raise, start } from '../../../support/sdk/step-cluster.ts';
 
 /**
  * Runs `before` until it waits, and then deploys other code. In `code`, `+name` is an added step,
- * `zzz` is a short sleep, `fail` throws for good, and `wait` waits for the signal `go`.
+ * `zzz` and `nap` are short sleeps, `fail` throws for good, and `wait` waits for the signal `go`.
  */
 async function startOrder(t: Test, before: string, options = {}) {
   const story = await start(t);
@@ -16,7 +16,7 @@ async function startOrder(t: Test, before: string, options = {}) {
 
   const perform = (word: string, { step, sleep, waitForSignal }: HandlerContext) => {
     if (word === 'wait') return waitForSignal('go');
-    if (word === 'zzz') return sleep(word, 1);
+    if (word === 'zzz' || word === 'nap') return sleep(word, 1);
     if (word === 'fail') throw Object.assign(new Error('no'), { nonRetryable: true });
     const name = word.replace('+', '');
     return step(name, effect(name), { added: word !== name });
@@ -71,6 +71,8 @@ const CHANGES: [before: string, after: string, effects: string | null][] = [
   ['a b c wait', 'b a y wait', null],
   ['a b wait', 'a +x wait c', 'a b x c'],
   ['a zzz b wait', 'a x zzz b wait', 'a b x'],
+  ['zzz a wait', 'nap x wait', null],
+  ['zzz a wait', 'nap a wait b', 'a b'],
   ['a b fail', 'a c', null],
   ['a b fail', 'a +c d', 'a b c d'],
 ];

@@ -64,6 +64,58 @@ for (const middleware of ['quick', 'slow', 'swallowing'])
     t.same(log, isSwallowed ? ['charge'] : ['charge', '-charge']);
   });
 
+type Story = Awaited<ReturnType<typeof start>>;
+type Program = (context: HandlerContext, story: Story) => Promise<unknown>;
+
+async function readLog({ client }: Story): Promise<string> {
+  const chunks = await Array.fromAsync(client.logs('main'));
+  return Buffer.concat(chunks.map(({ bytes }) => bytes)).toString();
+}
+
+const notify: Program = (context, { takes }) => context.step('notify', takes('2s'));
+const CATCHES: Record<string, [Program, ending: string]> = {
+  returns: [async () => {}, 'succeeded'],
+  'runs a step, and returns': [notify, 'succeeded'],
+  'runs a step, and throws': [(context, story) => notify(context, story).then(refuse), 'failed'],
+  'awaits a report, and throws': [(_, { cluster }) => cluster.sleep(200).then(refuse), 'failed'],
+};
+for (const [what, [react, ending]] of Object.entries(CATCHES))
+  t.test(`it does not start after a declined card whose catch ${what}`, async (t) => {
+    const story = await start(t);
+    const { log, submit, call, solo, stateAfter } = story;
+    await submit((_, context) =>
+      Promise.all([
+        solo(context, 'ship'),
+        context.step('pack', () => {}).then(() => solo(context, 'gift')),
+        call(context, 'charge', refuse),
+      ]).catch(() => react(context, story)),
+    );
+
+    t.equal((await stateAfter('1m'))[0], ending);
+    t.same(log, ending === 'failed' ? ['charge', '-charge'] : ['charge']);
+  });
+
+for (const waiting of ['ship', 'mail'])
+  t.test(`a deadlock says that ${waiting} waits`, async (t) => {
+    const story = await start(t, { handlerWait: 20 });
+    const { cluster, submit, call, solo, stateAfter } = story;
+    const lock = Promise.withResolvers<void>();
+    const takeLock = (name: string) => () => name !== waiting && lock.promise;
+    await submit((_, context) =>
+      Promise.all([
+        solo(context, 'ship', takeLock('ship')),
+        (waiting === 'mail' ? context.sleep('pause', '1s') : Promise.resolve()).then(() =>
+          call(context, 'mail', takeLock('mail')),
+        ),
+      ]),
+    );
+    await cluster.advance('1m');
+    t.match(await readLog(story), new RegExp(`^step '${waiting}' waits for step .*\n$`));
+
+    lock.resolve();
+    t.same(await stateAfter('1m'), ['succeeded', undefined]);
+  });
+
 for (const isCancelled of [false, true])
   t.test(`it waits through a suspension (cancelled: ${isCancelled})`, async (t) => {
     const { cluster, client, log, submit, call, solo, stateAfter } = await start(t);
@@ -171,9 +223,6 @@ for (const hasUndo of [false, true])
     t.equal(log.includes('ship'), !hasUndo);
   });
 
-type Story = Awaited<ReturnType<typeof start>>;
-type Program = (context: HandlerContext, story: Story) => Promise<unknown>;
-
 /** Programs that must succeed, each with its effects. */
 const ORDINARY: Record<string, [Program, string]> = {
   'a sleep and a signal beside it': [
@@ -243,6 +292,31 @@ for (const [what, [program, effects]] of Object.entries(ORDINARY))
 
     t.same(await story.stateAfter('2h'), ['succeeded', undefined]);
     t.equal(story.log.join(' '), effects);
+  });
+
+t.test('it runs without an await, even after an earlier failure', async (t) => {
+  const { log, submit, call, solo, stateAfter } = await start(t);
+  await submit(async (_, context) => {
+    await call(context, 'mail', refuse).catch(() => {});
+    void solo(context, 'ship');
+  });
+
+  t.same(await stateAfter('1m'), ['succeeded', undefined]);
+  t.same(log, ['mail', 'ship']);
+});
+
+for (const other of ['mail', 'gift'])
+  t.test(`it is not repeated after a rename, although it was called beside ${other}`, async (t) => {
+    const { cluster, log, submit, call, solo, outcomeAfter } = await start(t);
+    let name = 'ship';
+    await submit(async (_, context) => {
+      await Promise.all([solo(context, name), (other === 'mail' ? call : solo)(context, other)]);
+      await context.sleep('replay', '1h');
+    });
+    await cluster.advance('1m');
+
+    name = 'send';
+    t.same([await outcomeAfter('61m'), log.includes('send')], ['pending', false]);
   });
 
 t.test('a first card is refunded only once if the second card fails too', async (t) => {

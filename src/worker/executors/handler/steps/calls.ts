@@ -54,6 +54,8 @@ export interface StepsHost {
    */
   pauseTimeout(length: number): void;
   restartTimeout(): void;
+  /** Writes a line to the logs of the task and of its worker. */
+  warn(text: string): void;
   /** Ends the suspension with which this run has ended. */
   resume(write: HistoryWrite<never>): void;
   /** Called once, when no body runs and everything is stored. */

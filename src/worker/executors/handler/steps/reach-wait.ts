@@ -14,16 +14,18 @@ export function setTimerWithinAttempt(host: StepsHost, maxMs: number, onOver: ()
   return host.clock.after(Math.max(0, Math.ceil(waitMs)), onOver);
 }
 
-/** Gives a replayed handler time to call a step that its history has, but that it has not reached. */
+/** Gives a handler time to get further, such as to a step that its history has. */
 export class ReachWait {
-  /** Whether the replay has had its time. */
+  /** Whether the handler has had its time. */
   isOver = false;
   readonly #host: StepsHost;
   readonly #onOver: () => void;
+  readonly #maxMs: number;
   #timer: Timer | null = null;
 
-  constructor(host: StepsHost, onOver: () => void) {
+  constructor(host: StepsHost, onOver: () => void, maxMs = MAX_REACH_MS) {
     this.#host = host;
+    this.#maxMs = maxMs;
     this.#onOver = onOver;
   }
 
@@ -33,7 +35,7 @@ export class ReachWait {
 
   start(): void {
     if (this.#timer !== null) return;
-    this.#timer = setTimerWithinAttempt(this.#host, MAX_REACH_MS, () => {
+    this.#timer = setTimerWithinAttempt(this.#host, this.#maxMs, () => {
       this.stop();
       this.isOver = true;
       this.#onOver();

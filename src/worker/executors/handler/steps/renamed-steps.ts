@@ -12,7 +12,11 @@
  *   change without any deploy.
  *
  * An inserted call is stored behind the outcomes that it precedes, so its answer does not move the
- * place. Otherwise an insertion would hide all the renames of the same deploy.
+ * place. Otherwise an insertion would hide all the renames of the same deploy. For the same reason, a
+ * new wait in the place of a finished wait counts as its replacement.
+ *
+ * An irreversible step runs alone even if it is called beside other steps (solo-steps.ts). It is
+ * stored behind those steps, so a new irreversible step is checked again whenever the place moves.
  *
  * The managers postpone a task with such a mismatch (cluster/commands/steps/renamed-steps.ts).
  */
@@ -43,6 +47,8 @@ export class RenamedSteps {
   #followsInsertion = false;
   #suspects: Mismatch[] = [];
   readonly #openSteps = new Set<Call>();
+  /** The open irreversible steps that the history does not have. */
+  readonly #newSolos = new Set<Call>();
 
   /** The run keeps `calledNames` up to date. */
   constructor(replay: Replay, calledNames: ReadonlySet<string>) {
@@ -58,7 +64,7 @@ export class RenamedSteps {
 
   /** The handler gets the outcome at `index`. */
   onAnswer(call: Call, index: number): void {
-    this.#openSteps.delete(call);
+    this.onClosed(call);
 
     const stored = this.#replay.calls.get(call.key);
     const next = this.#findNext();
@@ -68,12 +74,21 @@ export class RenamedSteps {
     const skipped = next.outcome.index;
     const beganWithoutIt = !stored.isParallel && stored.seen <= skipped && skipped < stored.index;
     this.#followsInsertion = skipped < index && (call.isAdded === true || beganWithoutIt);
-    if (!this.#followsInsertion) this.skipTo(index);
+    if (!this.#followsInsertion) {
+      this.skipTo(index);
+    } else if (call.kind !== 'step' && call.kind === next.kind) {
+      this.#followsInsertion = false;
+      this.skipTo(skipped);
+    }
+
+    const [solo] = this.#newSolos;
+    if (solo !== undefined && this.#isSolo(this.#findNext())) this.#checkPlace(solo);
   }
 
-  /** The cancel has rejected a step, which gets no outcome. */
-  onRejected(call: Call): void {
+  /** The call has got its outcome, or the cancel has rejected it. */
+  onClosed(call: Call): void {
     this.#openSteps.delete(call);
+    this.#newSolos.delete(call);
   }
 
   /** Moves the handler's place past this index. */
@@ -93,16 +108,19 @@ export class RenamedSteps {
     this.#openSteps.add(call);
 
     const { calls, withdrawnSteps } = this.#replay;
-    if (!calls.has(call.key) && !withdrawnSteps.has(call.name)) this.#checkPlace(call);
+    if (calls.has(call.key) || withdrawnSteps.has(call.name) || call.isAdded) return;
+    if (call.runsAlone) this.#newSolos.add(call);
+    this.#checkPlace(call);
   }
 
   #checkPlace(call: Call): void {
     const next = this.#findNext();
-    if (next === undefined || call.isAdded) return;
+    if (next === undefined) return;
 
     // A wait can end while a step runs. A step that was called after that end has a later `begin`.
     const finished = this.#ahead.findLast((each) => each.kind === 'step');
-    if (finished === undefined || !ranAlone(finished)) return;
+    if (finished === undefined) return;
+    if (!ranAlone(finished) && !(call.runsAlone && this.#isSolo(finished))) return;
     if (finished !== next && finished.begun > next.outcome.index) return;
 
     // If an added step has replaced the task's last work, the task is past its history.
@@ -124,6 +142,11 @@ export class RenamedSteps {
   #findNext(): Finished | undefined {
     while (this.#answered.has(this.#ahead.at(-1) as Finished)) this.#ahead.pop();
     return this.#ahead.at(-1);
+  }
+
+  #isSolo(finished: Finished | undefined): boolean {
+    const hasEnded = finished?.kind === 'step' && finished.outcome.entry.kind !== 'end';
+    return hasEnded && this.#replay.irreversibleStarts.has(finished.name);
   }
 
   #hasLaterWork({ outcome }: Finished): boolean {

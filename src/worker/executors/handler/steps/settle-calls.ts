@@ -39,6 +39,8 @@ interface Run extends SharedRun {
 }
 
 export class Answers {
+  /** How many failures of steps the handler has got. */
+  failureCount = 0;
   readonly #host: StepsHost;
   readonly #replay: Replay;
   readonly #run: Run;
@@ -226,7 +228,7 @@ export class Answers {
     const { phase, bodies, open, unanswered } = this.#run;
     const wasDue = bodies.due.delete(call);
     if (wasDue) open.delete(call.key);
-    this.#run.renames?.onRejected(call);
+    this.#run.renames?.onClosed(call);
     bodies.backoffs.delete(call);
 
     // If the run ends before this answer has had its turn, a step must still reject.
@@ -250,6 +252,7 @@ export class Answers {
 
     const hasStepFailed = kind === 'failure';
     const hasWaitFailed = code !== undefined;
+    if (hasStepFailed) this.failureCount += 1;
     if (code === 'cancelled' && phase.isCancelled) {
       call.reject(phase.cancel);
     } else if (hasStepFailed || hasWaitFailed) {

@@ -13,6 +13,10 @@
  * and signals have no effects, so they neither wait nor are waited for. Children can run for days,
  * and undo themselves, so a solo is refused while they run.
  *
+ * The handler may also catch the declined card around the whole `Promise.all`. That looks just like a
+ * caught failure of an unimportant mail, until the handler returns without awaiting the solo. So after
+ * any failure of a step, a solo that has had to wait is *in doubt*, and a return drops it too.
+ *
  * - At most one failed solo has an open `undo`, and every step is wholly before or after each solo.
  * - Tasks that began before cluster version 12 have no solos (model/steps/task-rules.ts).
  */
@@ -22,15 +26,21 @@ import type { Call, StepsHost } from './calls.ts';
 import type { SharedRun } from './phase.ts';
 import { ReachWait, setTimerWithinAttempt } from './reach-wait.ts';
 import { type Replay, toKey } from './replay.ts';
+import type { Answers } from './settle-calls.ts';
 import type { Bodies } from './step-bodies.ts';
 import type { Undos } from './undos.ts';
 import type { UnansweredSteps } from './unsettled-calls.ts';
 
 /** An `undo` that takes longer may be waiting for a lock that the handler holds around the solo. */
 const MAX_CLEARING_MS = 5000;
+/** The time for a `catch` to report its error outside a step, before a solo in doubt starts. */
+const CATCH_MS = 1000;
+/** A deadlock looks like a slow step, so after this time the run only says who waits for whom. */
+const STALL_MS = 30_000;
 
 /** What the solos need of their run. */
 interface Run extends SharedRun {
+  readonly answers: Answers;
   readonly bodies: Bodies;
   readonly undos: Undos;
   readonly unanswered: UnansweredSteps;
@@ -44,9 +54,13 @@ export class Solos {
   readonly #replay: Replay;
   readonly #run: Run;
   readonly #reachWait: ReachWait;
+  readonly #catchWait: ReachWait;
+  /** How many failures of steps the handler has had time to react to. */
+  #awaitedFailures = 0;
+  #stallTimer: Timer | null = null;
   /** In the order of their calls. */
   readonly #waiting = new Set<Call>();
-  /** The solos that were waiting when the handler threw. */
+  /** The solos that will never start, because the handler has ended while they were waiting. */
   readonly #dropped = new Set<Call>();
   /** The only step that may run: a solo that has started, or the `undo` that clears the way. */
   #current: Call | null = null;
@@ -61,15 +75,20 @@ export class Solos {
     this.#replay = replay;
     this.#run = run;
     this.#reachWait = new ReachWait(host, run.schedule);
+    const onCatchOver = (): void => {
+      this.#awaitedFailures = run.answers.failureCount;
+      run.schedule();
+    };
+    this.#catchWait = new ReachWait(host, onCatchOver, CATCH_MS);
   }
 
   get hasWaiting(): boolean {
     return this.#waiting.size > 0;
   }
 
-  /** Whether a solo waits for the replay. No entry would wake the task if it were suspended now. */
+  /** Whether a solo waits for a timer. No entry would wake the task if it were suspended now. */
   get keepsSlot(): boolean {
-    return this.#reachWait.isWaiting;
+    return this.#reachWait.isWaiting || this.#catchWait.isWaiting;
   }
 
   /** Whether a step that is due must not run now. */
@@ -108,13 +127,19 @@ export class Solos {
   /** Gives the next solo its turn. Call this when the handler has all its answers. */
   advance(): void {
     const { open, phase } = this.#run;
+    this.#watchForStall();
     if (this.#current !== null && !this.#hasEnded(this.#current)) return;
     this.#current = null;
     this.#clearingTimer?.cancel();
     if (phase.stop !== null) return;
 
-    // A cancel rejects the solos that have not started.
-    for (const call of this.#waiting) if (!open.has(call.key)) this.#waiting.delete(call);
+    for (const call of this.#waiting) {
+      const hasHandlerEnded = phase.handlerEnd !== null || call.isAbandoned;
+      // A cancel rejects the solos that have not started.
+      if (!open.has(call.key)) this.#waiting.delete(call);
+      else if (hasHandlerEnded && this.#isInDoubt(call)) this.#dropAfterReturn(call);
+    }
+
     const [next] = this.#waiting;
     if (next !== undefined) {
       this.#tryStart(next);
@@ -122,13 +147,46 @@ export class Solos {
     }
 
     this.#reachWait.stop();
+    this.#catchWait.stop();
     if (phase.isRunning) for (const start of this.#heldChildren.values()) start();
     this.#heldChildren.clear();
   }
 
   onRunEnd(): void {
     this.#reachWait.stop();
+    this.#catchWait.stop();
     this.#clearingTimer?.cancel();
+    this.#stallTimer?.cancel();
+  }
+
+  #isInDoubt(solo: Call): boolean {
+    const { failureCount, seen } = this.#run.answers;
+    return failureCount > 0 && solo.seen < seen;
+  }
+
+  #dropAfterReturn(solo: Call): void {
+    this.#waiting.delete(solo);
+    this.#dropped.add(solo);
+    this.#host.warn(
+      `the irreversible step '${solo.name}' was not begun, because another step has failed, and the handler has ended without awaiting '${solo.name}'`,
+    );
+  }
+
+  #watchForStall(): void {
+    this.#stallTimer?.cancel();
+    if (this.#current === null && !this.hasWaiting) return;
+    this.#stallTimer = this.#host.clock.after(STALL_MS, () => this.#reportStall());
+  }
+
+  #reportStall(): void {
+    const { open, bodies } = this.#run;
+    const running = bodies.firstRunning;
+    const held = open.values().find((call) => call.kind === 'step' && this.holds(call));
+    if (running === undefined || held === undefined) return;
+
+    this.#host.warn(
+      `step '${held.name}' waits for step '${running.name}', because an irreversible step runs alone. If '${running.name}' awaits '${held.name}', or a lock around it, the task will hang: call one step after the other`,
+    );
   }
 
   #hasEnded(call: Call): boolean {
@@ -137,7 +195,7 @@ export class Solos {
   }
 
   #tryStart(solo: Call): void {
-    const { open, undos, abort } = this.#run;
+    const { open, answers, undos, abort } = this.#run;
     const others = [...open.values()].filter(
       (call) => !call.runsAlone && !this.#heldChildren.has(call),
     );
@@ -152,7 +210,13 @@ export class Solos {
     const waitsForReplay = !hasOtherSteps && unreached.length > 0 && !this.#reachWait.isOver;
     if (waitsForReplay) this.#reachWait.start();
     else this.#reachWait.stop();
-    if (hasOtherSteps || waitsForReplay) return;
+
+    const isNext = !hasOtherSteps && !waitsForReplay;
+    const waitsForCatch =
+      isNext && this.#isInDoubt(solo) && this.#awaitedFailures < answers.failureCount;
+    if (waitsForCatch) this.#catchWait.start();
+    else this.#catchWait.stop();
+    if (!isNext || waitsForCatch) return;
 
     // A deploy may have removed the unreached steps, but it must not remove one that has an `undo`.
     const missing = unreached.find((name) => this.#replay.undoable.has(name));

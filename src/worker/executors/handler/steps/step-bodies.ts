@@ -111,6 +111,10 @@ export class Bodies {
     return this.#running.size > 0;
   }
 
+  get firstRunning(): Call | undefined {
+    return this.#running.values().next().value;
+  }
+
   /** Whether the run was stopped or aborted. */
   get #isEnding(): boolean {
     return this.#run.phase.stop !== null || this.#run.phase.isAborted;

@@ -212,6 +212,7 @@ export class Steps {
     });
     this.#solos = new Solos(host, this.#replay, {
       ...shared,
+      answers: this.#answers,
       bodies: this.#bodies,
       undos: this.#undos,
       unanswered: this.#unanswered,

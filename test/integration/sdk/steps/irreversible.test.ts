@@ -417,7 +417,8 @@ for (const hasUndo of [true, false])
   );
 
 t.test('old rules: a step whose success is not stored yet prevents no refund', async (t) => {
-  const { cluster, log, submit, work, stateAfter } = await startOldSaga(t);
+  // A body that awaits another step seems busy, so the clock would wait for it in real time.
+  const { cluster, log, submit, work, stateAfter } = await startOldSaga(t, { handlerWait: 20 });
   await submit(async (_, context) => {
     const taxed = context.step('tax', () => cluster.sleep('1s'));
     await Promise.all([

@@ -29,9 +29,9 @@ export async function startSaga(t: Test, options?: Parameters<typeof start>[1]) 
 }
 
 /** Like `startSaga`, but all tasks keep the rules of 0.14.0 for irreversible steps. */
-export function startOldSaga(t: Test) {
+export function startOldSaga(t: Test, options?: Parameters<typeof start>[1]) {
   const { irreversibleAlone, undoHeldByDescendants } = RULES;
   Object.assign(RULES, { irreversibleAlone: Infinity, undoHeldByDescendants: Infinity });
   t.teardown(() => void Object.assign(RULES, { irreversibleAlone, undoHeldByDescendants }));
-  return startSaga(t);
+  return startSaga(t, options);
 }

@@ -162,7 +162,12 @@ const getText = (view: TaskView): string =>
     DATES.has(name) || ADDED_BY_API.has(name) ? undefined : value,
   );
 // EXCUSE(fields-outside-the-log)
-const ADDED_BY_API: ReadonlySet<string> = new Set(['pendingReason', 'retrying', 'canChange']);
+const ADDED_BY_API: ReadonlySet<string> = new Set([
+  'pendingReason',
+  'retrying',
+  'canChange',
+  'subtasks',
+]);
 const DATES: ReadonlySet<string> = new Set([
   'submittedAt',
   'retriedAt',

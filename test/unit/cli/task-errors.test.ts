@@ -1,7 +1,11 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { STEP_MOVED } from '../../../src/model/services/probation.ts';
-import { RESULTS_TOO_LARGE, UNDO_FAILED } from '../../../src/model/steps/undo.ts';
+import {
+  EARLIER_UNDO_FAILED,
+  RESULTS_TOO_LARGE,
+  UNDO_FAILED,
+} from '../../../src/model/steps/undo.ts';
 import { RECORD_LOST } from '../../../src/model/task.ts';
 import { ENDING_CODES } from '../../../src/model/workflow.ts';
 import { CLI_CODES } from '../../../src/terminal/exit.ts';

@@ -1,6 +1,8 @@
 /** Large results, kept chunks and irreversible steps, across an upgrade and a change of the leader. */
 
+import { findFinished } from '../../../../src/cluster/state/tasks/finished.ts';
 import { type Handler, type HandlerContext, NonRetryableError } from '../../../../src/index.ts';
+import { taskId } from '../../../../src/model/ids.ts';
 import { type ClusterVersion, OLDEST_PEER_VERSION } from '../../../../src/model/versions.ts';
 import { VERSION_10 } from '../../../support/cluster/replicas.ts';
 import t from '../../../support/exact-tap.ts';
@@ -201,3 +203,68 @@ t.test('the repeat of a cancel does not refund an order whose child has shipped'
   t.equal(await cancel('first', 2), 'outstanding');
   t.equal(await cancel('second', 1), 'done');
 });
+
+t.test('an old parent and its later children keep getting dates as text', async (t) => {
+  const row: Handler = () => new Date(0);
+  const order: Handler = async (role, { sleep, runChildren }) => {
+    await sleep('pack', '5s');
+    const [date] = await runChildren('row', [{ name: 'row' }]);
+    const below =
+      role === 'child' ? [] : await runChildren('more', [{ name: 'order', input: 'child' }]);
+    return [typeof date, ...below].join();
+  };
+  const fleet = await openFleet(t, { v1: { order, row } });
+  const { state } = fleet.cluster;
+  const { version } = state;
+
+  state.version = OLDEST_PEER_VERSION;
+  const oldId = await fleet.submit('order');
+  await fleet.elapse(2000);
+  state.version = version;
+  const newId = await fleet.submit('order');
+  await fleet.elapse(15_000);
+
+  t.equal((await fleet.getTask(oldId)).result?.value, 'string,string');
+  t.equal((await fleet.getTask(newId)).result?.value, 'object,object');
+});
+
+for (const use of ['its result', 'a stream', 'its undo'])
+  t.test(`a parent whose child was deleted does not use the others for ${use}`, async (t) => {
+    const log: unknown[] = [];
+    let isRepaired = false;
+    const order: Handler = async (_, { step, sleep, runChildren, streamResults }) => {
+      const children = [{ name: 'one' }, { name: 'one' }];
+      const undo = use === 'its undo' && { undo: () => log.push('undone') };
+      const values = await runChildren('parts', children, {
+        results: (use === 'its result') as true,
+        ...undo,
+      });
+      // A name that is used twice fails the task without undoing it.
+      if (!isRepaired) await sleep('parts', 1);
+      if (use === 'its result') log.push(values);
+      else await step('read', async () => log.push(await Array.fromAsync(streamResults('parts'))));
+    };
+    const childIds: string[] = [];
+    const one: Handler = (_, context) => childIds.push(context.taskId);
+    const fleet = await openFleet(t, { v1: { order, one } });
+    // Once the upgrade is finished, a delete forbids the retry.
+    fleet.cluster.state.version = OLDEST_PEER_VERSION;
+    const id = await fleet.submit('order');
+    await fleet.elapse(2000);
+
+    // This is the first commit of a delete, after which the leader may be lost.
+    const { sim } = fleet.cluster;
+    const { replica } = sim.leader;
+    const child = findFinished(replica.state.finished, taskId(childIds[0] ?? ''), replica.finished);
+    const seqs = [child?.status.finishedSeq ?? 0];
+    await sim.wait(replica.propose([{ type: 'purge', upTo: 0, seqs, rootId: taskId(id) }], 0));
+
+    isRepaired = true;
+    if (use === 'its undo') await fleet.cluster.call('cancelTask', { params: { id }, body: {} });
+    else await fleet.cluster.call('retryTask', { params: { id }, query: {} });
+    await fleet.elapse(30_000);
+
+    const { state, undo, result } = await fleet.getTask(id);
+    t.same([state, undo, log], ['failed', use === 'its undo' ? 'outstanding' : undefined, []]);
+    t.match(result?.error, /was deleted/);
+  });

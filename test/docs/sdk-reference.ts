@@ -23,7 +23,7 @@ const SCHEMAS = createOpenApi('').components.schemas;
 const ENTRIES = ['client', 'worker', 'agent', 'opentelemetry', 'testing'];
 const INTRODUCTION = [
   '# SDK reference',
-  'Every class, function and option of the package, from its type declarations. The types that calls return are listed under [Results](#results), and your editor shows all other types. The methods that administer a cluster, such as those of `client.tokens`, only have a summary here, so read their details and errors in your editor. [handlers.md](../guides/handlers.md), [sdk.md](../guides/sdk.md) and [testing.md](../guides/testing.md) explain how to use them. `quorate-cluster` exports everything of `quorate-cluster/client` and `quorate-cluster/worker`. `quorate-cluster/raft` has [its own page](../../raft/README.md).',
+  'Every class, function and option of the package, from its type declarations. The types that calls return are listed under [Results](#results), and your editor shows all other types. The methods that administer a cluster, such as those of `client.tokens`, only have a summary here, so read their details, results and errors in your editor. [handlers.md](../guides/handlers.md), [sdk.md](../guides/sdk.md) and [testing.md](../guides/testing.md) explain how to use them. `quorate-cluster` exports everything of `quorate-cluster/client` and `quorate-cluster/worker`. `quorate-cluster/raft` has [its own page](../../raft/README.md).',
   "`ResponseOf<'pause'>` and `QueryOf<'pause'>` are the response and the query of that operation in [openapi.json](../openapi.json). A `Duration` is milliseconds, a text such as `'90s'` or a `Temporal.Duration`, and a `TemporalTime` is a `Temporal.ZonedDateTime` or `Temporal.Instant`. `WithDates` allows a `Date` or a `TemporalTime` for each point in time. [tasks.md](../guides/tasks.md) explains the options of a task, [queues.md](../guides/queues.md) those of a queue, and [schedules.md](../guides/schedules.md) those of a schedule.",
 ];
 
@@ -37,7 +37,7 @@ const OTHER_ENTRIES = ['Agent', 'CheckedHandler', 'List', 'Manifest', 'WorkerEve
 
 /**
  * The methods of these classes do what a command does, and the guides explain those commands. So
- * the page shows only the first sentence of each method's docstring.
+ * the page shows only the first sentence of each method's docstring, and not its result.
  */
 const ADMINISTRATION =
   /^(Applications|Backups|Ca|Channels|Cluster|Managers|Nodes|Secrets|Services|Tokens|Volumes)Api$/;
@@ -106,18 +106,21 @@ export function renderSdkReference(
       return comment;
     };
 
+    const everydayBlocks: string[] = [];
     const sections = modules.flatMap(({ entry, symbols }) => {
       const own = symbols.filter((symbol) => !seen.has(symbol));
       for (const symbol of own) seen.add(symbol);
 
       const entries = own.flatMap((symbol) => {
         const blocks = renderExport(checker, symbol, describe);
-        return hasEntry(symbol) ? blocks : [];
+        if (!hasEntry(symbol)) return [];
+        if (!ADMINISTRATION.test(symbol.name)) everydayBlocks.push(...blocks);
+        return blocks;
       });
       return [`## quorate-cluster/${entry}`, ...entries];
     });
 
-    const results = renderResults(checker, [...seen], sections.join('\n'));
+    const results = renderResults(checker, [...seen], everydayBlocks.join('\n'));
     const blocks = [...INTRODUCTION, ...sections, '## Results', RESULTS_INTRODUCTION, results];
     return { page: blocks.join('\n\n'), undocumented: [...undocumented] };
   });

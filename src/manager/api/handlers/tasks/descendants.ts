@@ -14,7 +14,11 @@
 import { findTaskOrRemains, listMembers } from '../../../../cluster/queries/workflows/workflows.ts';
 import { weighRecord } from '../../../../cluster/state/sizes.ts';
 import { countRows, readRow } from '../../../../cluster/state/steps/records.ts';
-import { findFinished, findSlot } from '../../../../cluster/state/tasks/finished.ts';
+import {
+  findFinished,
+  findSlot,
+  UNTIL_RELEASED,
+} from '../../../../cluster/state/tasks/finished.ts';
 import { type TaskId, taskId } from '../../../../model/ids.ts';
 import { getUndoState } from '../../../../model/steps/undo.ts';
 import type { Task } from '../../../../model/task.ts';
@@ -33,7 +37,7 @@ export interface Descendant {
   readonly id: TaskId;
   readonly finishedSeq: number;
   readonly bytes: number;
-  /** False for a workflow, and for what is left of a task that was removed earlier. */
+  /** False for a workflow, and for a task that was removed earlier, unless its result was kept. */
   readonly isStoredJob: boolean;
 }
 
@@ -200,7 +204,9 @@ export class DescendantSearch {
     this.#lastFinishedAt = Math.max(this.#lastFinishedAt, status.finishedAt ?? 0);
 
     const { state, finished: lookup } = this.#replica;
-    const isStoredJob = isJob(options) && findSlot(state.finished, id, lookup)?.isDeleted === false;
+    const slot = findSlot(state.finished, id, lookup);
+    const isKept = slot?.heldUntil === UNTIL_RELEASED && !status.isErased;
+    const isStoredJob = isJob(options) && (slot?.isDeleted === false || isKept);
     const { finishedSeq } = status;
     while (this.#generations.length <= depth) this.#generations.push([]);
     this.#generations[depth]?.push({ id, finishedSeq, bytes: weighRecord(task), isStoredJob });

@@ -249,6 +249,19 @@ t.test('a delete counts the descendants, but no workflows and nothing that was g
   t.equal((await remove()).descendants, 1);
 });
 
+t.test('a delete counts the results that a failed workflow has kept', async (t) => {
+  const { sim, call, report, remove, getStatus } = await open();
+  const tasks = ['a', 'b', 'c'].map((id) => ({ id, run: secretRun, maxAttempts: 1 }));
+  await call('submitWorkflow', { body: { id: 'flow', tasks } });
+  for (const id of ['flow:a', 'flow:b']) await report(id, 'succeeded');
+  await report('flow:c', 'failed');
+
+  const seqs = [getStatus('flow:a').finishedSeq];
+  await sim.wait(sim.leader.replica.propose([{ type: 'purge', upTo: 0, seqs }], 0));
+  await remove('flow:b');
+  t.equal((await remove('flow')).descendants, 2, 'the kept result counts, but not the deleted one');
+});
+
 for (const [when, options] of [
   ['', {}],
   [', also during an upgrade', { version: VERSION_11 }],

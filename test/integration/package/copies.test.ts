@@ -61,10 +61,10 @@ t.test(
 );
 
 /**
- * The library `ws` takes 50,000 of the bundle's bytes. Before you raise this limit,
- * look at what has come in.
+ * The library `ws` takes 50,000 of the bundle's bytes, and `tar-stream`, which is loaded on demand,
+ * takes 40,000. Before you raise this limit, look at what has come in.
  */
-const MAX_CLIENT_BYTES = 332_000;
+const MAX_CLIENT_BYTES = 370_000;
 
 t.test('a minified bundle of the client is small, and lacks the library for age', async (t) => {
   const { metafile, outputFiles } = await build({

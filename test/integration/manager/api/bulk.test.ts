@@ -400,7 +400,7 @@ t.test('a request that could select more than was meant is refused', async (t) =
   for (const body of [
     { filter: {} },
     { filter: { ids: ['a'], queue: 'other' } },
-    { filter: { ids: ['a'] }, cursor: `${cursor}:1` },
+    { filter: { ids: ['a'] }, cursor: `${cursor}:1:1` },
   ])
     await t.rejects(cluster.callOnce('cancelTasks', body), { code: 'invalidRequest' });
 

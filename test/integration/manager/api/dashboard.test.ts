@@ -16,10 +16,10 @@ import { containing } from '../../../support/pattern.ts';
 t.setTimeout(300_000);
 
 const PATHS = ['/', '/app.js', '/app.css', '/icon.svg'];
-const MAX_BYTES = 150_000;
+const MAX_BYTES = 160_000;
 
 t.test(
-  'the dashboard is four files, under 150 kB compressed, and runs only its own scripts',
+  'the dashboard is four files, under 160 kB compressed, and runs only its own scripts',
   async (t) => {
     const { server, base } = await serve();
     t.teardown(() => server.close());

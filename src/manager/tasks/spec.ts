@@ -12,9 +12,10 @@ import type { Compression } from '../../model/tasks/payload.ts';
 import { compressedBytes } from '../../model/tasks/payload-size.ts';
 import { withOptions } from '../../model/tasks/spec.ts';
 import { stringifyJson } from '../../model/util/json-numbers.ts';
+import { hasRule } from '../../model/versions.ts';
 import { MAX_WORKFLOW_BYTES } from '../../model/workflow.ts';
 import { type ErrorCode, type FieldProblem, formatFieldProblem } from '../../protocol/errors.ts';
-import type { TaskRequest } from '../../protocol/schemas/tasks.ts';
+import type { SubmitRequest, TaskRequest } from '../../protocol/schemas/tasks.ts';
 import { encodeText, isInline, limitedBytes } from '../../shared/payload.ts';
 import type { Replica } from '../replica/replica.ts';
 import { formatTooEarly } from '../shared/errors.ts';
@@ -95,7 +96,12 @@ export const toTaskSpec = (
   }
 
   if (caller?.queues !== undefined) spec = withOptions(spec, { submitterScope: caller.queues });
-  return hasLinks(request) ? withLinks(spec, request, caller) : spec;
+  if (!hasLinks(request)) return spec;
+
+  // An array is compared by a digest of its request, and each `quorate run` has another `callerId`.
+  // Managers of 0.14.0 hash that too, so we do while a repeated request can still reach one of them.
+  const { callerId: _, ...anonymous } = request as SubmitRequest;
+  return withLinks(spec, hasRule(state, 'sentArchives') ? anonymous : request, caller);
 };
 
 /** Returns the size of the task in bytes, or why it is rejected. */

@@ -315,7 +315,7 @@ export class TaskCalls<Name extends string, Work extends AnyWork> {
 
   /**
    * Saves the files that a task has collected in a new or empty folder, and returns their paths
-   * within that folder. The files appear together, after their checksum has been confirmed.
+   * within that folder. The files appear only after their checksum has been confirmed.
    * @throws QuorateError invalidRequest if the folder is not empty, and what `readFiles` throws.
    * @beta This is a preview, which is less proven than the rest of Quorate.
    */

@@ -24,15 +24,24 @@ _RETRY_SECONDS = 0.5
 
 def save_files(managers: Managers, id: str, directory: str | os.PathLike[str]) -> list[str]:
     target = Path(directory).resolve()
-    partial = target.with_name(f"{target.name}.partial-{uuid.uuid4()}")
+    # A folder that exists must stay: it may be a mount point, private, or our current one.
+    exists = target.exists()
+    if exists and (not target.is_dir() or any(target.iterdir())):
+        raise _not_empty(target)
+
+    suffix = f".partial-{uuid.uuid4()}"
+    partial = target / suffix if exists else target.with_name(target.name + suffix)
     partial.mkdir(parents=True)
     try:
         # The system's temporary folder may be in memory, and too small for the archive.
-        with tempfile.TemporaryFile(dir=target.parent) as archive:
+        with tempfile.TemporaryFile(dir=partial.parent) as archive:
             _download(managers, id, archive)
             archive.seek(0)
             paths = _unpack(id, archive, partial)
-        _place(partial, target)
+        if exists:
+            _move_content(partial, target)
+        else:
+            _place(partial, target)
         return paths
     finally:
         shutil.rmtree(partial, ignore_errors=True)
@@ -86,7 +95,18 @@ def _place(partial: Path, target: Path) -> None:
     except OSError as error:
         if error.errno not in (errno.ENOTEMPTY, errno.EEXIST, errno.ENOTDIR):
             raise
-        raise QuorateError(f"{target} is not empty: name a new folder", code="invalidRequest") from None
+        raise _not_empty(target) from None
+
+
+def _move_content(partial: Path, target: Path) -> None:
+    if list(target.iterdir()) != [partial]:
+        raise _not_empty(target)
+    for path in list(partial.iterdir()):
+        path.rename(target / path.name)
+
+
+def _not_empty(target: Path) -> QuorateError:
+    return QuorateError(f"{target} is not empty: name a new folder", code="invalidRequest")
 
 
 def _damaged(id: str) -> QuorateError:

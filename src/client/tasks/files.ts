@@ -1,8 +1,9 @@
 /** Reads the files that a task has collected, page by page, and checks them against their checksum. */
 
 import { createHash } from 'node:crypto';
-import { mkdir, rename, rm } from 'node:fs/promises';
-import { resolve } from 'node:path';
+import { existsSync } from 'node:fs';
+import { mkdir, readdir, rename, rm } from 'node:fs/promises';
+import { join, resolve, sep } from 'node:path';
 import { Readable } from 'node:stream';
 import { createRandomName, hasCode } from '../../../system/platform.ts';
 import { shell } from '../../model/text/shell.ts';
@@ -107,16 +108,28 @@ export async function saveArchive(
   directory: string,
 ): Promise<string[]> {
   const target = resolve(directory);
-  const partial = `${target}.partial-${createRandomName(8)}`;
-  await mkdir(resolve(target, '..'), { recursive: true });
+  // A folder that exists must stay: it may be a mount point, a link, private, or our current one.
+  const exists = existsSync(target);
+  const partial = `${exists ? target + sep : target}.partial-${createRandomName(8)}`;
+  const notEmpty = () =>
+    new QuorateError('invalidRequest', `${directory} is not empty: name a new folder`);
 
   try {
+    if (!exists) await mkdir(resolve(target, '..'), { recursive: true });
+    else if ((await readdir(target)).length > 0) throw notEmpty();
     const paths = await unpackArchive(id, archive, partial);
-    await rename(partial, target);
+
+    if (!exists) await rename(partial, target);
+    else if ((await readdir(target)).length > 1) throw notEmpty();
+    else await moveContent(partial, target);
     return paths;
   } catch (error) {
-    await rm(partial, { recursive: true, force: true });
-    if (!hasCode(error, 'ENOTEMPTY', 'EEXIST', 'ENOTDIR')) throw error;
-    throw new QuorateError('invalidRequest', `${directory} is not empty: name a new folder`);
+    throw hasCode(error, 'ENOTEMPTY', 'EEXIST', 'ENOTDIR') ? notEmpty() : error;
+  } finally {
+    if (existsSync(partial)) await rm(partial, { recursive: true, force: true });
   }
+}
+
+async function moveContent(source: string, target: string): Promise<void> {
+  for (const name of await readdir(source)) await rename(join(source, name), join(target, name));
 }

@@ -39,7 +39,12 @@ import {
   type TaskFlags,
   taskDefaults,
 } from '../lib/tasks/flags.ts';
-import { withSentFiles } from '../lib/tasks/send.ts';
+import {
+  explainUnreadableStdin,
+  submitWithStdinFallback,
+  withSentFiles,
+  withUnreadableStdin,
+} from '../lib/tasks/send.ts';
 import { type IdentifiedRequest, parseTaskLine, readLines } from '../lib/tasks/submit-file.ts';
 import { ProgressBar } from '../lib/text/progress-bar.ts';
 import { isWorkflowFile, readWorkflowFile } from '../lib/workflows/file.ts';
@@ -108,9 +113,12 @@ export const command = (): Command =>
 const formatFinalState = ({ id, state }: { id: string; state: string }): string =>
   `${id}  ${colorizeState(state)}`;
 
-async function submitOne(request: IdentifiedRequest, flags: Flags): Promise<void> {
+async function submitOne(given: IdentifiedRequest, flags: Flags): Promise<void> {
+  // Without --wait, nobody would be told that a failure calls for --stdin.
+  const request = flags.wait === true ? withUnreadableStdin(given) : given;
+
   await withClient(flags, async (client) => {
-    const result = await client.submit(request);
+    const result = await submitWithStdinFallback(request, (task) => client.submit(task));
     continueOnOutputError(`task ${result.id} was submitted`);
     if (flags.wait !== true) return printResult(flags, result, result.id);
     if (request.array !== undefined) return waitForWorkflow(client, result.id, flags);
@@ -125,6 +133,9 @@ async function submitOne(request: IdentifiedRequest, flags: Flags): Promise<void
 
     printResult(flags, task, formatFinalState);
     if (task.state !== 'succeeded') throw new ExitError(EXIT.failed);
+  }).catch((error: unknown) => {
+    if (error instanceof ExitError) explainUnreadableStdin(request, EXIT.failed);
+    throw error;
   });
 }
 

@@ -7,6 +7,7 @@ import {
   readdirSync,
   readFileSync,
   rmSync,
+  symlinkSync,
   writeFileSync,
 } from 'node:fs';
 import { join, resolve } from 'node:path';
@@ -179,6 +180,10 @@ t.test(
 
     t.same(await ann.user.saveFiles('own:0', join(folder, 'sdk')), ['d/ä.bin']);
     await t.rejects(ann.user.saveFiles('own:0', join(folder, 'sdk')), { code: 'invalidRequest' });
+    mkdirSync(join(folder, 'empty'));
+    symlinkSync('empty', join(folder, 'link'));
+    await ann.user.saveFiles('own:0', join(folder, 'link'));
+    t.same(list('empty'), ['d'], 'a folder that exists is filled, and not replaced');
     await t.rejects(bob.user.saveFiles('own:0', join(folder, 'bob')), { code: 'permissionDenied' });
     await t.rejects(client.saveFiles('own', join(folder, 'bob')), { code: 'filesNotFound' });
     t.same(
@@ -190,7 +195,9 @@ t.test(
     const response = await cluster.fetch(`${local.addressOf(1)}/v1/tasks/own:0/files`, { headers });
     t.ok(Buffer.from(await response.arrayBuffer()).equals(await buffer(client.readFiles('own:0'))));
 
-    const program = `from quorate.client import QuorateClient as C; print(C().save_files("own:0", "py"))`;
+    const program = `import os; from quorate.client import QuorateClient as C
+print(C().save_files("own:0", "py"))
+os.mkdir("here"); os.chdir("here"); C().save_files("own:0", "."); print(os.listdir())`;
     const { stdout } = await promisify(execFile)(
       process.env['TEST_PYTHON'] ?? 'python3',
       ['-B', '-c', program],
@@ -204,7 +211,7 @@ t.test(
         },
       },
     );
-    t.equal(stdout, "['d/ä.bin']\n");
+    t.equal(stdout, "['d/ä.bin']\n['d']\n");
     t.equal(read('py/d/ä.bin'), read('sdk/d/ä.bin'));
   },
 );

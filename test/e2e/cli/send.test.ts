@@ -1,7 +1,7 @@
 /** `--send` and `--stdin` on real processes. The workers' own directory has none of the files. */
 import { execFile } from 'node:child_process';
 import { createHash, randomBytes } from 'node:crypto';
-import { mkdirSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { packFiles } from '../../../src/client/index.ts';
 import { Worker } from '../../../src/worker/index.ts';
@@ -64,6 +64,23 @@ t.test('programs', async (t) => {
   const eachLine = `printf 'a b\\r\\n\\nb\\rc' | quorate run --each-line - -- printenv QUORATE_ARRAY_INPUT`;
   t.match(await sh(`${eachLine} | grep -o '[abc ]*$' | sort`), { stdout: /^ *a b\n *b\n *c\n$/ });
 
+  t.match(await sh('echo hi | quorate submit --wait -- gzip'), { code: 1, stderr: /--stdin/ });
+
+  await t.test('a repeated sweep, whose elements are synced before they appear', async (t) => {
+    const bin = temporary(t);
+    const probe = `#!/bin/sh\nls "$2" >>${bin}/named; cat "$2"/.partial-*/stdout >>${bin}/written\n`;
+    writeFileSync(join(bin, 'sync'), probe, { mode: 0o755 });
+    const sweep = 'quorate run --id twice --send . --array 1-1 --output-dir runs/1 -- echo hi';
+
+    t.match(await sh(`PATH=${bin}:$PATH; ${sweep} && ${sweep} && cat runs/1/1/stdout`), {
+      code: 0,
+      stdout: 'hi\n',
+      stderr: /twice was submitted before/,
+    });
+    const seen = ['named', 'written'].map((name) => readFileSync(join(bin, name), 'utf8'));
+    t.same(seen, ['', 'hi\n']);
+  });
+
   await t.test('files', async (t) => {
     writeFileSync(
       join(cwd, 'lib/flow.yaml'),
@@ -76,6 +93,10 @@ t.test('programs', async (t) => {
     t.match(await sh('quorate apply app.yaml | wc -c'), { stdout: /^ *\d{1,3}\n$/ });
     const { id } = await cluster.client.schedules.run('hourly');
     t.match(await cluster.client.waitFor(id), { state: 'succeeded' });
+
+    t.match(await sh('quorate schedules add daily --every 1d --send . -- ./job.sh'), { code: 0 });
+    const daily = await cluster.client.schedules.run('daily');
+    t.match(await cluster.client.waitFor(daily.id), { result: { output: RegExp(CHECKSUM) } });
   });
 
   await t.test('an array continues through a killed leader', async (t) => {

@@ -7,17 +7,18 @@
  *     .partial-…/        an element that is being fetched
  *
  * An element is written under a name that belongs to one process, and appears by one rename. So an
- * element is whole or missing, whenever a command is killed, and several commands need no lock.
+ * element is whole or missing, whenever a command is killed, and several commands need no lock. It
+ * is synced before that rename, because a power cut could otherwise leave it with empty files.
  *
  * PERF: the calls are synchronous, because an element needs a dozen tiny ones.
  */
 import { hash } from 'node:crypto';
 import { existsSync, mkdirSync, readdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { hostname } from 'node:os';
-import { dirname, join } from 'node:path';
+import { dirname, join, resolve } from 'node:path';
 import { renameOverSync } from '../../../../system/entries.ts';
 import { createRandomName, hasCode } from '../../../../system/platform.ts';
-import { writeAndSyncSync } from '../../../../system/sync.ts';
+import { syncFileSystem, writeAndSyncSync } from '../../../../system/sync.ts';
 import { OUTPUT_MARK } from '../../../model/tasks/archive.ts';
 import { shell } from '../../../model/text/shell.ts';
 import { sleep, systemClock } from '../../../shared/clock.ts';
@@ -134,7 +135,12 @@ export class OutputFolder {
     return path;
   }
 
-  /** Gives a complete element its name. Returns false if that name is taken. */
+  /** Makes the partial elements durable. One call serves them all, however many files they have. */
+  sync(): Promise<void> {
+    return syncFileSystem(resolve(this.path));
+  }
+
+  /** Gives a complete and synced element its name. Returns false if that name is taken. */
   place(partial: string, name: string): boolean {
     const target = join(this.path, name);
     if (name.includes('/')) mkdirSync(dirname(target), { recursive: true });

@@ -33,6 +33,8 @@ const MAX_CONCURRENT_FETCHES = 16;
 const ROUND_PAUSE_MS = { perElement: 4, max: 60_000 };
 /** While the job runs, a node that does not respond is left alone for this long. */
 const DOWN_MS = 30_000;
+/** PERF: the elements that are fetched within this time share one sync. */
+const BATCH_MS = 1000;
 const MAX_NAMED = 50;
 
 /**
@@ -52,6 +54,13 @@ interface Entry extends Pick<Element, 'id' | 'state' | 'finishedAt' | 'nodeId'> 
   readonly isSkipped: boolean;
 }
 
+/** An element that has been written, and must be synced before it gets its name. */
+interface Fetched {
+  readonly partial: string;
+  readonly path: string;
+  readonly record: ElementRecord;
+}
+
 const isThere = (status: Status | undefined): boolean =>
   status === 'whole' || status === 'masked' || status === 'partial';
 
@@ -63,6 +72,8 @@ export class OutputSaver {
   readonly #signal: AbortSignal;
   /** What the latest round has found, by id. */
   readonly #entries = new Map<string, Entry>();
+  /** The elements that this round has yet to place. */
+  readonly #batch: (Fetched & { readonly entry: Omit<Entry, 'status'> })[] = [];
   /** When each node that has not responded may be asked again. */
   readonly #downUntil = new Map<string | null, number>();
   /** The progress of the array at the latest round. */
@@ -131,6 +142,7 @@ export class OutputSaver {
 
     const active = new Set<Promise<void>>();
     const errors: unknown[] = [];
+    let placedAt = systemClock.nowMs();
     try {
       for await (const element of elements) {
         this.#signal.throwIfAborted();
@@ -144,10 +156,15 @@ export class OutputSaver {
         if (active.size < MAX_CONCURRENT_FETCHES) continue;
 
         while (active.size > MAX_CONCURRENT_FETCHES / 2) await Promise.race(active);
+        if (systemClock.nowMs() - placedAt < BATCH_MS) continue;
+
+        await this.#placeBatch();
+        placedAt = systemClock.nowMs();
       }
     } finally {
-      // Let each fetch remove its partial folder, also after an error.
+      // Leave no partial folder behind, also after an error.
       await Promise.all(active);
+      await this.#placeBatch();
     }
     if (errors.length > 0) throw errors[0];
   }
@@ -163,12 +180,11 @@ export class OutputSaver {
 
   async #update(element: Element): Promise<void> {
     const { id, state, finishedAt, nodeId, skipped: isSkipped = false } = element;
-    const before = this.#entries.get(id)?.status;
     const entry = { id, state, finishedAt, nodeId, isSkipped };
     // The entry gets its place now, so that messages name the elements in the order of the job.
-    this.#entries.set(id, { ...entry, status: 'unfinished' });
+    this.#setEntry({ ...entry, status: 'unfinished' });
 
-    const status = await this.#save(element).catch((error: unknown) => {
+    const outcome = await this.#save(element).catch((error: unknown) => {
       const code = error instanceof QuorateError ? error.code : null;
       if (code === 'filesGone' || code === 'taskNotFound') return 'gone' as const;
       if (code !== 'filesUnavailable') throw error;
@@ -176,11 +192,17 @@ export class OutputSaver {
       return 'unavailable' as const;
     });
 
-    this.saved += Number(isThere(status)) - Number(isThere(before));
-    this.#entries.set(id, { ...entry, status });
+    if (typeof outcome === 'string') this.#setEntry({ ...entry, status: outcome });
+    else this.#batch.push({ ...outcome, entry });
   }
 
-  async #save(element: Element): Promise<Status> {
+  #setEntry(entry: Entry): void {
+    const before = this.#entries.get(entry.id)?.status;
+    this.saved += Number(isThere(entry.status)) - Number(isThere(before));
+    this.#entries.set(entry.id, entry);
+  }
+
+  async #save(element: Element): Promise<Status | Fetched> {
     const { id, state, finishedAt, startedAt, joined, name } = element;
     const stored = [name, `${FAILED}/${name}`].flatMap((path) => this.#readRecord(path, id) ?? []);
     const keepOnly = (kept: StoredElement | undefined): void => {
@@ -213,7 +235,7 @@ export class OutputSaver {
     return toStatus(current);
   }
 
-  async #fetch(element: Element, task: TaskView): Promise<Status> {
+  async #fetch(element: Element, task: TaskView): Promise<Status | Fetched> {
     const hasFiles = task.result?.files !== undefined;
     if (hasFiles && this.#downUntil.has(task.nodeId)) return 'unavailable';
 
@@ -221,16 +243,26 @@ export class OutputSaver {
     const partial = this.#folder.createPartial();
     try {
       const record = await writeElement(this.#client, element, task, partial, this.#signal);
-      if (this.#folder.place(partial, path)) return toStatus(record);
+      return { partial, path, record };
     } catch (error) {
       removeFolder(partial);
       throw error;
     }
+  }
+
+  async #placeBatch(): Promise<void> {
+    const batch = this.#batch.splice(0);
+    if (batch.length > 0) await this.#folder.sync();
+    for (const fetched of batch) this.#setEntry({ ...fetched.entry, status: this.#place(fetched) });
+  }
+
+  #place({ partial, path, record }: Fetched): Status {
+    if (this.#folder.place(partial, path)) return toStatus(record);
 
     // Usually another command has been faster.
     removeFolder(partial);
-    const other = this.#readRecord(path, element.id);
-    return other !== null && isSameEnd(other, task) ? toStatus(other) : 'blocked';
+    const other = this.#readRecord(path, record.id);
+    return other !== null && isSameEnd(other, record) ? toStatus(other) : 'blocked';
   }
 
   #readRecord(path: string, id: string): StoredElement | null {
@@ -278,8 +310,10 @@ type StoredElement = ElementRecord & { readonly path: string };
 
 const toStatus = ({ logFlaw }: ElementRecord): Status => logFlaw ?? 'whole';
 
-const isSameEnd = (record: ElementRecord, { epoch, state }: TaskView): boolean =>
-  record.epoch === epoch && record.state === state;
+const isSameEnd = (
+  record: ElementRecord,
+  { epoch, state }: Pick<TaskView, 'epoch' | 'state'>,
+): boolean => record.epoch === epoch && record.state === state;
 
 function describeProblem(status: Status, group: readonly Entry[], wait: string): string | null {
   const rerun = `'${shell`quorate rerun ${group[0]?.id ?? ''}`}'`;

@@ -1,5 +1,6 @@
 /** `--send` and `--stdin`, and `send` in a file, which all become the `archive` of a submit. */
 import { fstatSync, statSync } from 'node:fs';
+import { mkdir } from 'node:fs/promises';
 import { dirname, resolve } from 'node:path';
 import type { Command } from 'commander';
 import type { ArchiveRequest } from '../../../client/files/pack.ts';
@@ -41,6 +42,8 @@ async function pack(request: ArchiveRequest, flags: FlagValues): Promise<string>
   // A repeated command finds the output folder of the first, and must send the same archive.
   const { outputDir } = flags;
   const omitted = typeof outputDir === 'string' ? [resolve(outputDir)] : [];
+  // It finds the parents of that folder too. If they cannot be made, claiming the folder says so.
+  for (const path of omitted) await mkdir(dirname(path), { recursive: true }).catch(() => {});
 
   const { buildArchive } = await import('../../../client/files/pack.ts');
   const { archive, leftOut } = await buildArchive({ ...request, omitted });
@@ -125,6 +128,11 @@ export function explainUnreadableStdin({ run }: TaskRequest, exitCode: number): 
     printStderr('if the command has failed to read its stdin, send that with --stdin');
 }
 
+const isArchiveUnknown = (error: unknown): boolean =>
+  error instanceof QuorateError &&
+  error.path?.join() === 'archive' &&
+  error.reason?.startsWith('unknown field') === true;
+
 /** Until its upgrade is finished, a cluster refuses an unreadable stdin, and gets the task without. */
 export async function submitWithStdinFallback<Request extends TaskRequest, Result>(
   request: Request,
@@ -133,6 +141,12 @@ export async function submitWithStdinFallback<Request extends TaskRequest, Resul
   try {
     return await submit(request);
   } catch (error) {
+    if (isArchiveUnknown(error))
+      throw new QuorateError(
+        'upgradeUnfinished',
+        '--send and --stdin need managers of 0.15.0 or later: upgrade the cluster',
+      );
+
     const run = withoutUnreadableStdin(request.run);
     // A manager of 0.14.0 does not know the field. Any other mistake is simply refused again.
     const mayBeTooEarly =

@@ -64,6 +64,20 @@ async function open(options: Parameters<typeof VirtualCluster.open>[0] = {}) {
   return { sim, call, addWorker, untilAssigned, finish, download, submit, listOwners, getState };
 }
 
+t.test('another caller can repeat the submit of an array', async (t) => {
+  const { submit } = await open();
+  const fields = { array: { inputs: ['a', 'b'] }, archive: createArchive() };
+
+  t.match(await submit('sweep', { ...fields, callerId: 'first' }), { isCreator: true });
+  t.match(await submit('sweep', { ...fields, callerId: 'second' }), {
+    existing: true,
+    isCreator: undefined,
+  });
+  await t.rejects(submit('sweep', { ...fields, archive: createArchive() }), {
+    code: 'taskConflict',
+  });
+});
+
 t.test('an array stores its archive once, and serves it after a failover', async (t) => {
   const { sim, call, addWorker, untilAssigned, finish, download, submit, listOwners, getState } =
     await open({ managers: 3 });
@@ -92,7 +106,9 @@ t.test('an array stores its archive once, and serves it after a failover', async
   t.equal(getState().archives.unfinishedBytes, 0);
 
   const rerun = call('rerunTask', { params: { id: 'sweep:0' }, body: {} });
-  await t.rejects(rerun, { message: /--array 0-0 --send \. --/ });
+  await t.rejects(rerun, {
+    message: /the files that you sent: quorate submit --max-attempts 1 --array 0-0 --send \. --/,
+  });
   await call('retryTask', { params: { id: 'sweep:1' }, body: {} });
   t.ok((await download('sweep:1')) === archive);
   t.equal(getState().archives.finishedBytes, 0, 'the bound cannot drop it now');

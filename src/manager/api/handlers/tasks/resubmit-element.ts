@@ -14,7 +14,7 @@ import { fillRun, getCombination } from '../../../../model/workflow-parameters.t
 
 /** The options that the command has as flags, or that a copy never gets. */
 const COVERED_OPTIONS = new Set([
-  ...['queue', 'env', 'cwd', 'command', 'archiveSha256', 'stdin', 'collect'],
+  ...['queue', 'maxAttempts', 'env', 'cwd', 'command', 'archiveSha256', 'stdin', 'collect'],
   ...['runAt', 'delay', 'startDeadline', 'deadline'],
 ]);
 /** A longer command would bury the message around it. */
@@ -36,8 +36,11 @@ export function adviseResubmit(element: Element): string {
   const run = view.run as Run;
   const words = run.type === 'handler' ? listHandlerWords(element, run) : listWords(element, run);
   const queue = view.queue === defaultQueue(run) ? [] : ['--queue', view.queue];
-  const command =
-    words && shell`quorate submit ${[...queue, ...listDueTimeWords(element), ...words]}`;
+  // `quorate run` has another default than `quorate submit`.
+  const hasDefaultAttempts = view.maxAttempts === REQUEST_ROWS.maxAttempts.default;
+  const attempts = hasDefaultAttempts ? [] : ['--max-attempts', String(view.maxAttempts)];
+  const flags = [...queue, ...attempts, ...listDueTimeWords(element)];
+  const command = words && shell`quorate submit ${[...flags, ...words]}`;
   if (command === null || command.length > MAX_COMMAND_CHARS)
     return 'submit an array with only this input';
 
@@ -47,7 +50,10 @@ export function adviseResubmit(element: Element): string {
     ...(array.own.links?.dependsOn.length ? ['dependsOn'] : []),
   ];
   const note = lacking.length === 0 ? '' : `, and add flags for its options ${lacking.join(', ')}`;
-  const files = 'archiveSha256' in run ? ' with the files and the stdin that you sent' : '';
+  const sent = [hasSentFolder(run) && 'the files', hasSentStdin(run) && 'the stdin'].filter(
+    Boolean,
+  );
+  const files = sent.length === 0 ? '' : ` with ${sent.join(' and ')} that you sent`;
   return `submit it as an array of one element${files}${note}: ${command}`;
 }
 

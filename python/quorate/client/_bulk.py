@@ -46,7 +46,9 @@ def change_all(
 
     rejected = {each["id"]: QuorateError(each["detail"], code=each["code"]) for each in progress["rejected"]}
     descendants = progress.get("descendants", 0)
-    return BulkResult(progress["total"], progress["changed"], progress["rejectedCount"], rejected, descendants)
+    return BulkResult(
+        progress["total"], progress["changed"], progress["rejectedCount"], rejected, descendants
+    )
 
 
 def _convert_filter(filter: TaskFilter) -> dict[str, Any]:

@@ -77,6 +77,11 @@ export function Workflow({ id, query, scope }: DetailProps) {
         )}
       </div>
       <RetryChoices id={id} error={act.error} retry={(choice) => act.run(() => retry(choice))} />
+      {workflow.parentId !== undefined && (
+        <p>
+          These tasks are children of <TaskLink id={workflow.parentId} />.
+        </p>
+      )}
       <Stages workflow={workflow} opened={query['stage']} showsNodes={scope === undefined} />
       <Section title="Details">
         <Details workflow={workflow} />

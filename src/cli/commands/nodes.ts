@@ -11,6 +11,7 @@ import {
   hasKeptDeadline,
 } from '../../protocol/text/nodes.ts';
 import { systemClock } from '../../shared/clock.ts';
+import { EXIT, ExitError } from '../../terminal/exit.ts';
 import {
   continueOnOutputError,
   formatMemory,
@@ -33,6 +34,7 @@ import {
   tryRead,
   withClient,
 } from '../lib/command.ts';
+import { confirm } from '../lib/confirm.ts';
 import { parseDurationFlag, parseId, parseOptional } from '../lib/flags/parse.ts';
 import { refuseFlags } from '../lib/flags/unused-flags.ts';
 import { formatRunTimes } from '../lib/queues/task-times.ts';
@@ -82,26 +84,34 @@ export function command(): Command {
       'gets tasks again',
     ),
   );
-  nodes.addCommand(
-    createChangeCommand(
-      'node',
-      'delete',
-      'Delete a node, revoke its certificate and free its name. The attempts on the node are lost at once, and their tasks will run on other nodes.',
-      deleteNode,
-      'is deleted',
-    ),
-  );
+  nodes.addCommand(remove());
   return nodes;
 }
 
-async function deleteNode(client: Client, nodeId: string): Promise<void> {
-  await client.nodes.delete(nodeId);
-
-  const volumes = await listVolumeNames(client, nodeId);
-  if (volumes.length > 0) printStderr(describeOnlyCopies(nodeId, volumes));
+function remove(): Command {
+  const command: Command = createChangeCommand(
+    'node',
+    'delete',
+    'Delete a node, revoke its certificate and free its name. The attempts on the node are lost at once, and their tasks will run on other nodes.',
+    (client, nodeId) => deleteNode(client, nodeId, command.opts()),
+    'is deleted',
+  );
+  return command.option('--yes', 'do not ask for confirmation in a terminal if a node has volumes');
 }
 
-/** The names only add to a change that is already made, so a failure to read them is ignored. */
+async function deleteNode(client: Client, nodeId: string, flags: { yes?: boolean }): Promise<void> {
+  const volumes = await listVolumeNames(client, nodeId);
+  if (volumes.length > 0) {
+    printStderr(describeOnlyCopies(nodeId, volumes));
+    // The volumes stay on the machine's disk, so a script gets only the warning.
+    const isAgreed = !process.stdin.isTTY || (await confirm(`Delete node ${nodeId}?`, flags));
+    if (!isAgreed) throw new ExitError(EXIT.failed);
+  }
+
+  await client.nodes.delete(nodeId);
+}
+
+/** The names are only for a warning, so a failure to read them does not stop the command. */
 async function listVolumeNames(client: Client, nodeId: string): Promise<string[]> {
   const volumes = (await tryRead(client.volumes.list())) ?? [];
   return volumes.filter((volume) => volume.nodeId === nodeId).map(({ name }) => name);

@@ -1,7 +1,7 @@
 /* Says in a sentence or two what a task is doing now, or how it has ended. */
 
 import { describeUndoState, findUndoHolder, getUndoState } from '../../model/steps/undo.ts';
-import type { Task } from '../../model/task.ts';
+import type { Task, TaskState } from '../../model/task.ts';
 import {
   getShownLimit,
   getStopCause,
@@ -19,6 +19,12 @@ const STOP_CAUSES: Record<StopCause, string> = {
   timeout: 'it should have ended',
 };
 
+const ENDINGS: Partial<Record<TaskState, string>> = {
+  succeeded: 'Succeeded',
+  failed: 'Failed',
+  cancelled: 'Cancelled',
+};
+
 export function summarizeState(task: Task, nowMs: number): string {
   const { state, nodeId, epoch, attempts, revocation, result } = task.status;
   const last = attempts.at(-1);
@@ -28,11 +34,14 @@ export function summarizeState(task: Task, nowMs: number): string {
     return `The exclusive ${attempt} was given up on node ${nodeId}${reason}. The attempt will end when its lease has run out.`;
   }
 
+  const ending = ENDINGS[state];
   const undo = getUndoState(task);
-  if (undo === 'done' || undo === 'outstanding') {
-    const ending = state === 'failed' ? 'Failed' : 'Cancelled';
+  if (undo === 'done' || undo === 'outstanding')
     return `${ending}${formatReason(result?.error)}. ${describeUndoState({ undo, result, undoHeldBy: findUndoHolder(task) })}`;
-  }
+
+  // A workflow or array has no attempts and no node, although its tasks may have run.
+  if (task.options.kind === 'workflow' && ending !== undefined)
+    return `${ending}${formatReason(result?.error)}.`;
 
   switch (state) {
     case 'pending':

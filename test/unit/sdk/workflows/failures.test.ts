@@ -166,6 +166,21 @@ t.test('the retry of an array that was replaced while it waited is a conflict', 
   await cluster.advance('1m');
 });
 
+t.test('explain does not say that a finished workflow never ran, or ran on a node', async (t) => {
+  const { cluster, client, failing, submit } = await start(t);
+  failing.add('bad:a');
+  await submit('good', [{ id: 'a' }]);
+  await submit('bad', [{ id: 'a' }]);
+  await submit('stopped', [{ id: 'a', delay: '1h' }]);
+  await cluster.advance('1m');
+  await client.cancel('stopped');
+  await cluster.advance('1m');
+
+  t.match(await client.explain('good'), { summary: 'Succeeded.' });
+  t.match(await client.explain('bad'), { summary: /^Failed \(.*bad:a/ });
+  t.match(await client.explain('stopped'), { summary: /^Cancelled( \(|\.)/ });
+});
+
 t.test('a cleanup waits for everything before it, and explain names that', async (t) => {
   const { cluster, client, failing, started, submit, statesAfterMinute } = await start(t);
   failing.add('w:lint');

@@ -16,10 +16,12 @@ const STATUS = String.raw`([45]\d\d)(?![\w/-]|[.,]\d| ?(?:ms|s|[kmg]?i?b|bytes|r
 const STATUS_PATTERNS = [
   // status code 503, responded with 429
   String.raw`\b(?:http(?:/[\d.]+)?|status(?:[ _]?code)?|code|error|responded|response|replied|answered|returned|received|got|failed)(?: with| was| an?)?["':= ([]{1,3}${STATUS}`,
-  // SMTP 421 try later, FTP server said: 530
-  String.raw`\b(?:e?smtps?|lmtp|ftps?)(?: (?:server|reply|replies|said|says))*["':= ([]{1,3}${STATUS}`,
+  // SMTP 421 try later, SMTPError: 550, FTP server said: 530. In `smtp:587`, the number is a port.
+  String.raw`\b(?:e?smtp[a-z]*|lmtp|ftps?)(?!:\d)(?: (?:server|reply|replies|said|says))*["':= ([]{1,3}${STATUS}`,
   // refused: 550-5.1.1 no such user. The second number is a mail server's enhanced status code.
   String.raw`\b([45]\d\d)[ -]#?[45]\.\d{1,3}\.\d{1,3}\b`,
+  // Invalid login: 535 wrong password, from Nodemailer
+  String.raw`\b(?:invalid login|recipients were rejected): ([45]\d\d)[ -]`,
   // (421, b'try later'), from Python's smtplib
   String.raw`\(([45]\d\d), b['"]`,
   // GET /orders -> 404

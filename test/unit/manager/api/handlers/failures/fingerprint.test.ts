@@ -140,6 +140,9 @@ t.test('a number is a status only where the message says so', async (t) => {
   for (const text of [
     'SMTP 421 try later',
     'smtp: 421 try later',
+    'SMTPError: 421 try later',
+    'Invalid login: 421 try later',
+    "Can't send mail - all recipients were rejected: 421 try later",
     'the SMTP server said: 421',
     'refused: 421-4.7.0 try later',
     "(421, b'try later')",
@@ -150,6 +153,7 @@ t.test('a number is a status only where the message says so', async (t) => {
     'order 404 not found',
     'SMTP timeout after 500 ms',
     'smtp.example.com:587 is down',
+    'connect ECONNREFUSED smtp:587',
     'failed with 500 rows',
     'code 4040',
     'Conflict of names',

@@ -26,6 +26,13 @@ import type { DetailProps } from '../view-props.ts';
 
 const POLL_MS = 2000;
 
+const hasNoTasks = ({ counts }: QueueView): boolean =>
+  Object.values(counts).every((tasks) => tasks === 0);
+
+/** The figures of such a queue are all zero, which would contradict those of its sharers. */
+const isOnlyALimit = (queue: QueueView): boolean =>
+  queue.sharedLimit !== undefined && hasNoTasks(queue) && !queue.recent?.started;
+
 export function Queue({ id, role, scope, controlsQueues, query }: DetailProps) {
   const caller = { role, scope, controlsQueues };
   const { response: queue, error, refresh } = useQuery('getQueue', { params: { id } }, POLL_MS);
@@ -43,17 +50,16 @@ export function Queue({ id, role, scope, controlsQueues, query }: DetailProps) {
       <ErrorMessage error={error} />
       {queue !== null && (
         <>
-          {queue.sharedLimit === undefined &&
-            Object.values(queue.counts).every((tasks) => tasks === 0) && (
-              <p class="quiet">
-                This queue has no tasks. Queues do not have to be created first, so a misspelled
-                name also shows an empty queue. Check the spelling.
-              </p>
-            )}
+          {queue.sharedLimit === undefined && hasNoTasks(queue) && (
+            <p class="quiet">
+              This queue has no tasks. Queues do not have to be created first, so a misspelled name
+              also shows an empty queue. Check the spelling.
+            </p>
+          )}
           <Failing queue={queue} />
           <Cause queue={queue} seesNodes={scope === undefined} />
           <SharedLimit queue={queue} />
-          <Figures queue={queue} />
+          {!isOnlyALimit(queue) && <Figures queue={queue} />}
           {(queue.groups > 0 || query['group']) && (
             <Groups
               queue={queue}

@@ -98,9 +98,12 @@ function Rollout({ service }: { readonly service: ServiceSummary }) {
   const problem = problems?.[0] && describeProblem(problems[0]);
   const failure = isDegradedAfterRollback(service) ? null : rollout.failure;
   const reason = blocked ?? problem ?? (failure && summarizeError(failure.reason));
+  // A good version fails its first health checks too, while it starts.
+  const isOnlyStarting = problems?.every(({ code }) => code === 'notHealthyYet') ?? true;
+  const isBad = blocked !== null || failure !== null || !isOnlyStarting;
   return (
     <>
-      <span class={reason === null ? undefined : 'error'}>{describeRollout(service)}</span>{' '}
+      <span class={isBad ? 'error' : undefined}>{describeRollout(service)}</span>{' '}
       <small>
         <Ago at={rollout.failure?.at ?? rollout.startedAt} />
       </small>

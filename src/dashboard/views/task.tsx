@@ -145,6 +145,12 @@ function Notices({ task }: PartProps) {
       {stopping !== null && (
         <p role="status" class="task-notice">
           {stopping}
+          {task.undoHeldBy !== undefined && (
+            <>
+              {' '}
+              <a href={linkTo(['tasks', task.undoHeldBy])}>See the descendant</a>
+            </>
+          )}
         </p>
       )}
       {task.retrying?.step != null && (

@@ -15,6 +15,12 @@ const handlers = {
     if (input === 'slow') await waitForSignal('go');
     if (String(input).startsWith('bad')) throw new Error(`cannot read ${input}`);
   },
+  order: async (_: unknown, { step, runChildren }: HandlerContext) => {
+    await step('charge', () => 1, { undo: () => {} });
+    await runChildren('parcels', [{ name: 'ship' }]);
+    throw new Error('no invoice');
+  },
+  ship: (_: unknown, { step }: HandlerContext) => step('ship', () => 1, { irreversible: true }),
   mail: (message: unknown) => {
     throw new Error(String(message));
   },
@@ -109,6 +115,29 @@ t.test('whole jobs', { timeout: 900_000 }, async (t) => {
     await page.getByRole('button', { name: 'Retry 2 tasks of mail' }).click();
     const list = page.getByRole('dialog').getByRole('list', { name: 'Messages' });
     t.match(await list.innerText(), messages);
+  });
+
+  await t.test('a parent leads to the child that holds its undoing', async (t) => {
+    await client.submit('order', null, { id: 'order-1', maxAttempts: 1 });
+    const { undoHeldBy } = await client.waitFor('order-1');
+
+    const page = await open('/tasks/order-1');
+    await page.getByRole('link', { name: 'See the descendant' }).click();
+    await page.getByRole('heading', { level: 1, name: /^ship/ }).waitFor();
+    t.equal(decodeURIComponent(new URL(page.url()).pathname), `/tasks/${undoHeldBy}`);
+  });
+
+  await t.test('a shared queue shows no zeros of its own beside its sharers', async (t) => {
+    await client.queues.upsert('shop', { concurrency: 1 });
+    await client.queues.upsert('stock', { limitedBy: 'shop' });
+    await client.submit('nobody', null, { queue: 'stock' });
+
+    const page = await open('/queues/shop');
+    await page.getByText('shared limit: 0 of 1 running, 1 waiting').waitFor();
+    t.equal(await page.getByText('due, not started').count(), 0);
+
+    await client.submit('nobody', null, { queue: 'shop' });
+    await page.getByText('due, not started').waitFor();
   });
 
   await t.test('a queue estimates the end of its backlog', async () => {

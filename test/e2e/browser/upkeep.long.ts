@@ -36,6 +36,7 @@ t.test('upkeep', { timeout: 900_000 }, async (t) => {
 
       await deploy('exec sleep 602', 'echo no database; exit 1');
       await page.getByText(/has not passed its health check yet: .*no database/).waitFor();
+      t.equal(await page.locator('td .error').count(), 0, 'a start has not failed yet');
       await page.goto(`${address}/services/web`);
       const rollout = region(page, 'Rollout');
       await rollout

@@ -1,6 +1,7 @@
 import { specFromRequest } from '../../../src/cluster/commands/tasks/spec.ts';
 import { findTask } from '../../../src/cluster/queries/views.ts';
 import type { RunningManager } from '../../../src/manager/manager.ts';
+import { acceptArchive } from '../../../src/manager/tasks/archives.ts';
 import type { RestoreSource } from '../../../src/model/backups/volumes.ts';
 import type { Command, CommandOf } from '../../../src/model/command.ts';
 import { getLatest } from '../../../src/model/deployment.ts';
@@ -69,6 +70,11 @@ export async function playStory(
     });
 
   await propose(submit('delayed-for-long', { labels: { team: 'a' }, delay: 100 * DAY }));
+
+  const archive = acceptArchive(Buffer.from('files').toString('base64'));
+  const sends = { type: 'exec', argv: ['true'], archiveSha256: archive.sha256 } as const;
+  const sender = specFromRequest({ run: sends, delay: 100 * DAY }, taskId('sends-files'));
+  await propose({ type: 'submit', task: { ...sender, input: archive } });
 
   // Nodes in each state.
   await propose(

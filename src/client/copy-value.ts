@@ -75,7 +75,9 @@ function copyPart(part: unknown, copies: Map<object, object>, depth: number): un
 
   // A subclass of a built-in class has fields too, such as the time zone of a date.
   if (prototype === Array.prototype)
-    (part as unknown[]).forEach((item, index) => Reflect.set(copy, index, copyChild(item)));
+    (part as unknown[]).forEach((item, index) => {
+      Reflect.set(copy, index, copyChild(item));
+    });
   else if (!types.isTypedArray(part)) copyFields(part as Fields, copy as Fields, copyChild);
   return copy;
 }

@@ -16,7 +16,7 @@ export function listClassMembers(value: object, wanted: 'getters' | 'all'): stri
 
 /** Matches a comment, a string, a template or a regular expression, whose text is no code. */
 const NO_CODE =
-  /\/\/.*|\/\*[^]*?\*\/|(["'`])(?:\\[^]|(?!\1)[^\\])*\1|(?<=(?:[=(,:!&|?]|return)\s{0,2})\/(?:\\.|\[(?:\\.|[^\]\\\n])*\]|[^/\\[\n])+\//g;
+  /\/\/.*|\/\*[\s\S]*?\*\/|(["'`])(?:\\[\s\S]|(?!\1)[^\\])*\1|(?<=(?:[=(,:!&|?]|return)\s{0,2})\/(?:\\.|\[(?:\\.|[^\]\\\n])*\]|[^/\\[\n])+\//g;
 /** Matches a bracket, or a private name with the text around it that says what the name is. */
 const BRACKET_OR_PRIVATE_NAME =
   /[{([]|[})\]]|(?<before>\.|\bstatic\s+)?(?<name>#[\p{ID_Continue}$]+)(?<after>\s*\(|\s+in\b)?/gu;

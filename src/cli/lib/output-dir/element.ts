@@ -57,7 +57,8 @@ export async function writeElement(
     await unpackArchive(id, client.readFiles(id, { signal }), join(directory, 'files'));
 
   const logFlaw = await writeLog(client, task, directory, signal);
-  for (const stream of logFlaw === 'partial' ? ['stdout', 'stderr'] : logFlaw ? ['stdout'] : [])
+  const flawedStreams = logFlaw === 'partial' ? ['stdout', 'stderr'] : ['stdout'];
+  for (const stream of logFlaw ? flawedStreams : [])
     renameSync(join(directory, stream), join(directory, `${stream}.${logFlaw}`));
 
   const { state, nodeId, attempt, epoch, finishedAt } = task;

@@ -24,7 +24,7 @@ CALLS = {
 WITHOUT_OBJECTS = """
     cancel close count_tasks delete_schedule delete_tasks get_queue get_schedule get_task get_workflow
     list_schedules list_tasks list_workflow_tasks pause_group pause_queue pause_schedule rerun
-    resume_group resume_queue resume_schedule retry run_schedule stream update_tasks wait_for
+    resume_group resume_queue resume_schedule retry run_schedule save_files stream update_tasks wait_for
 """
 
 is_async = inspect.iscoroutinefunction if sys.version_info >= (3, 12) else asyncio.iscoroutinefunction

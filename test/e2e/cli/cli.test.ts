@@ -727,8 +727,9 @@ t.test('the CLI commands', async (t) => {
   );
 
   await t.test('a closed pipe ends only the commands that do nothing but print', async (t) => {
-    const runWithClosedPipe = (args: string[], input = ''): Promise<CliResult> => {
-      const call = startCli(t, args, { managers: cluster.local.addresses, input });
+    const runWithClosedPipe = (args: string[], input?: string): Promise<CliResult> => {
+      const managers = cluster.local.addresses;
+      const call = startCli(t, args, { managers, ...(input && { input }) });
       call.process.stdout?.destroy();
       return call.done.then(withoutProgress);
     };

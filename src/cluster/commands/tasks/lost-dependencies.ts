@@ -28,13 +28,13 @@ const MAX_CHECKED_DEPENDENCIES = 16;
 
 /** Whether this finished task can run again although one of its dependencies is gone. */
 export function mayRunWithoutDependencies({ state }: Reader, task: Task): boolean {
-  const { links } = task.own;
-  if (links === null || !hasRule(state, 'retriesWithoutDependencies')) return false;
+  const { dependsOn = [], hadNoVariables = false } = task.own.links ?? {};
   // The task would no longer wait for a dependency that is being retried.
-  if (links.dependsOn.some((dependency) => state.tasks.has(dependencyId(dependency)))) return false;
+  const hasOpenDependency = dependsOn.some((each) => state.tasks.has(dependencyId(each)));
+  const missesNoVariable =
+    hadNoVariables || (getEnding(task).hasRun && listVariableSources(task).length === 0);
 
-  const hasRun = getEnding(task).hasRun || links.hadNoVariables === true;
-  return hasRun && (links.hadNoVariables === true || listVariableSources(task).length === 0);
+  return hasRule(state, 'retriesWithoutDependencies') && !hasOpenDependency && missesNoVariable;
 }
 
 /** Called just before a task finishes without success. */

@@ -12,12 +12,13 @@
  * rollout.
  */
 
+import { acceptArchive } from '../../../../src/manager/tasks/archives.ts';
 import type { Command } from '../../../../src/model/command.ts';
 import { taskId } from '../../../../src/model/ids.ts';
 import { RECORD_LOST } from '../../../../src/model/task.ts';
 import { withOptions } from '../../../../src/model/tasks/spec.ts';
 import { RETRY_GRACE_MS } from '../../../../src/model/workflow.ts';
-import { submit } from '../../../support/cluster/replicas.ts';
+import { submit, VERSION_11 } from '../../../support/cluster/replicas.ts';
 import { RetryStory } from '../../../support/cluster/retry-story.ts';
 import {
   A,
@@ -29,6 +30,7 @@ import {
   type Entry,
   FINAL,
   job,
+  PROGRAM,
   program,
   putSchedule,
   putService,
@@ -214,6 +216,46 @@ t.test('a task does not skip a dependency that runs again', async () => {
 
   cluster.accepts(deleteTask('gone'), retry('optional'));
   cluster.refuses(retry('a'), { code: 'dependencyNotFound' });
+});
+
+t.test('before version 12, a task that has run needs its dependency', async () => {
+  const cluster = new RetryStory();
+  for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
+    state.version = VERSION_11;
+  cluster.start('first').end('first', 'succeeded');
+  cluster
+    .accepts(add(job('a', {}, 'first')))
+    .run('a')
+    .end('a', 'failed');
+
+  cluster.accepts(deleteTask('first')).refuses(retry('a'), { code: 'dependencyNotFound' });
+});
+
+for (const [kind, options] of [
+  ['handler', {}],
+  ['program', { run: PROGRAM }],
+] as const)
+  t.test(`a ${kind} that skips its dependency does not go behind its dependent`, async () => {
+    const cluster = new RetryStory().accepts(setQueue('work', { ordered: true }));
+    cluster.start('first').end('first', 'succeeded');
+    cluster.accepts(add(job('a', { ...options, queue: 'work', group: 'g' }, 'first')));
+    cluster.run('a').end('a', 'failed').accepts(deleteTask('first'));
+
+    const dependsOn = [{ id: A, on: 'finished' }] as const;
+    cluster.accepts(add(withLinks(job('b', { group: 'g' }), { dependsOn })));
+    cluster.refuses(retry('a'), rejected(/runs in order.* depend on a/));
+    cluster.accepts(cancel('b')).accepts(retry('a'));
+  });
+
+t.test('a task is not retried without the files that were sent with it', async () => {
+  const input = acceptArchive(Buffer.from('files').toString('base64'));
+  const sender = (id: string) =>
+    add({ ...job(id, { run: { ...PROGRAM, archiveSha256: input.sha256 } }), input });
+  const cluster = new Story().accepts(sender('a'), cancel('a')).accepts(retry('a'));
+
+  // The archives of finished tasks get only a share of this limit.
+  cluster.configure({ maxPayloadStorageBytes: 1 << 10 }).accepts(cancel('a'));
+  cluster.refuses(retry('a'), rejected(/files that were sent with it are no longer kept/));
 });
 
 t.test('a retried task does not go behind its dependent in an ordered group', async () => {

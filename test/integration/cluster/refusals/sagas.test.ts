@@ -227,6 +227,18 @@ for (const version of [VERSION_10, NEWEST_VERSION])
     },
   );
 
+t.test('under version 9, an undoing needs the dependency of its task', async () => {
+  const cluster = new Story();
+  for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
+    state.version = OLDEST_DATA_VERSION;
+  cluster.start('first').end('first', 'succeeded');
+  cluster.accepts(add(job('a', {}, 'first'))).run('a');
+  cluster.append('a', UNDOABLE, HOLD).accepts(cancel('a')).end('a', 'cancelled');
+  cluster.run('a').end('a', 'cancelled').accepts(deleteTask('first'));
+
+  cluster.refuses(RETRY, { code: 'dependencyNotFound' });
+});
+
 t.test('a workflow is retried after its rollback only if the caller says so', async () => {
   const refund = after(job(':refund'), ':ship', 'ranAndFailed');
   const cluster = new Story().accepts(add(workflow('w', job(':charge'), job(':ship'), refund)));

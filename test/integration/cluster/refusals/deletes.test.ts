@@ -1,10 +1,10 @@
 /** A delete that takes several commands, and is interrupted or overtaken by a retry. */
 
-import type { Command } from '../../../../../src/model/command.ts';
-import { taskId } from '../../../../../src/model/ids.ts';
-import { RetryStory, startChildren } from '../../../../support/cluster/retry-story.ts';
-import { add, array, cancel, deleteTask, job, retry } from '../../../../support/cluster/story.ts';
-import t from '../../../../support/exact-tap.ts';
+import type { Command } from '../../../../src/model/command.ts';
+import { taskId } from '../../../../src/model/ids.ts';
+import { RetryStory, startChildren } from '../../../support/cluster/retry-story.ts';
+import { add, array, cancel, deleteTask, job, retry } from '../../../support/cluster/story.ts';
+import t from '../../../support/exact-tap.ts';
 
 const rejected = (reason: RegExp) => ({ code: 'retryRejected', reason }) as const;
 

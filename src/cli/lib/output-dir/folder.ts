@@ -136,7 +136,7 @@ export class OutputFolder {
   }
 
   /** Makes the partial elements durable. One call serves them all, however many files they have. */
-  sync(): Promise<void> {
+  flush(): Promise<void> {
     return syncFileSystem(resolve(this.path));
   }
 

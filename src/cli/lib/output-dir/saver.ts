@@ -252,7 +252,7 @@ export class OutputSaver {
 
   async #placeBatch(): Promise<void> {
     const batch = this.#batch.splice(0);
-    if (batch.length > 0) await this.#folder.sync();
+    if (batch.length > 0) await this.#folder.flush();
     for (const fetched of batch) this.#setEntry({ ...fetched.entry, status: this.#place(fetched) });
   }
 

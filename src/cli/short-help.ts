@@ -49,13 +49,24 @@ const FILTER_FLAGS = [
   '--dry-run',
 ];
 
+const LIST_FLAGS = [
+  ...FILTER_FLAGS.filter((flag) => flag !== '--dry-run'),
+  '--undo',
+  '--limit',
+  '--count',
+];
+const FILE_FLAGS = ['--send', '--each-line', '--collect', '--output-dir'];
+
 /** The flags of the short help, by the full name of the command. */
 export const MAIN_FLAGS: Readonly<Record<string, readonly string[]>> = {
   'quorate agent': [...PROCESS_FLAGS, ...MANAGER_FLAGS, ...WORKER_FLAGS],
   'quorate manager': [...PROCESS_FLAGS, ...MANAGER_FLAGS],
   'quorate worker': [...PROCESS_FLAGS, ...WORKER_FLAGS, '--managers', '--node'],
-  'quorate run': [...TASK_FLAGS, '--id', '--quiet', '--collect', '--output-dir'],
+  'quorate run': [...TASK_FLAGS, '--id', '--quiet', ...FILE_FLAGS],
   'quorate submit': [...TASK_FLAGS, '--id', '--priority', '--delay', '--wait'],
+  'quorate tasks': LIST_FLAGS,
+  'quorate tasks ls': LIST_FLAGS,
+  'quorate tasks show': ['--managers', '--json'],
   'quorate cancel': [...FILTER_FLAGS, '--reason', '--force'],
   'quorate retry': [...FILTER_FLAGS, '--dependents', '--fresh', '--after-rollback'],
   'quorate update': [...FILTER_FLAGS, '--priority', '--run-at', '--now'],

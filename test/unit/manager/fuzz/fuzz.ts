@@ -18,6 +18,12 @@ import { waitUntil } from '../../../support/wait.ts';
 import { HttpPort, type Input, type Port, type Reply, WebSocketPort } from './ports.ts';
 import { addUnknownFields, HOSTILE, nested, type Schema, UNKNOWN_FIELD, Values } from './values.ts';
 
+/** No backup is running, and the task has no files, so these calls fail after their validation. */
+const LATER_REFUSALS: Record<string, string> = {
+  takeVolumeStep: 'volumeConflict',
+  readArchive: 'taskNotFound',
+};
+
 const NO_TIMEOUT = { timeout: 0 };
 const NODE = { id: 'node' };
 const handler = (input: unknown) => ({ type: 'handler', name: 'a', input });
@@ -137,8 +143,7 @@ export async function fuzz(t: Test, seed: number, rounds: number): Promise<void>
       for (const field of [nested(4180), new RawNumber('1e999')])
         for (const [name, input] of Object.entries(await prepareCalls())) {
           const { code } = await call(port, name as RouteName, addUnknownFields(input, field));
-          // No backup of a volume is running, so a step that passes the validation is refused later.
-          const accepted = name === 'takeVolumeStep' ? 'volumeConflict' : 'ok';
+          const accepted = LATER_REFUSALS[name] ?? 'ok';
           if (code !== accepted) rejected.push(`${port.label}: ${name}: ${code}`);
         }
 

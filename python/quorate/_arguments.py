@@ -28,6 +28,8 @@ def reads_arguments_at_once(method: _Method) -> _Method:
             return _raise(error)
 
     _mark_as_async(call)
+    # `Mock(spec=...)` looks behind a wrapper, and must give a method that a test can await.
+    _mark_as_async(method)
     return cast(_Method, call)
 
 

@@ -71,6 +71,12 @@ class ArgumentTests(unittest.TestCase):
         for name in list_methods(AsyncQuorateClient) - {"stream"}:
             self.assertTrue(is_async(getattr(self.client, name)), name)
 
+    def test_a_mock_with_a_spec_can_be_awaited(self):
+        client = mock.Mock(spec=AsyncQuorateClient)
+        for name in ["submit", "submit_many", "submit_workflow", "run"]:
+            self.assertIsInstance(getattr(client, name), mock.AsyncMock, name)
+        self.assertIsInstance(mock.Mock(spec=Context).aset_checkpoint, mock.AsyncMock)
+
     def test_a_bad_argument_raises_at_the_await(self):
         circular = []
         circular.append(circular)

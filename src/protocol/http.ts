@@ -8,7 +8,6 @@ import { ABORTED_STEPS_CHOICES } from '../model/steps/history.ts';
 import { UNDO_STATES } from '../model/steps/undo.ts';
 import { CONDITIONS } from '../model/tasks/condition.ts';
 import { FINGERPRINT_PATTERN } from '../model/tasks/error-groups.ts';
-import { MEMBER_STATES } from '../model/workflow.ts';
 import * as backups from './backups/store-schemas.ts';
 import * as volumeBackups from './backups/volume-schemas.ts';
 import { MAX_BULK_IDS, MAX_NAMED_RETRIES } from './routes/tasks.ts';
@@ -336,7 +335,7 @@ const ROWS = {
   getWorkflowGraph: { query: ConsistencyQuery, response: workflows.WorkflowGraphSchema },
   listWorkflowTasks: {
     query: Query({
-      state: workflows.StateFilter(MEMBER_STATES),
+      state: workflows.MemberStateSchema,
       stage: {
         ...Id,
         description: "Selects the tasks of one stage, by its id in the workflow's graph",

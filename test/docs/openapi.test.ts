@@ -11,6 +11,14 @@ t.test('the committed OpenAPI document is the one that managers serve', async (t
   checkFile(t, 'docs/openapi.json', `${text}\n`);
 });
 
+t.test("a task's input and result have the type Payload in a generated client", async (t) => {
+  const { schemas } = createOpenApi(packageVersion()).components;
+  const field = '"payload":{"$ref":"#/components/schemas/Payload"}';
+
+  for (const name of ['Run', 'AttemptResult'])
+    t.ok(JSON.stringify(schemas[name]).includes(field), name);
+});
+
 t.test('the routes for other managers and for the dashboard are marked as internal', async (t) => {
   const { paths } = createOpenApi(packageVersion());
   const operations = Object.values(paths).flatMap((methods) => Object.values(methods));

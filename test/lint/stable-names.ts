@@ -149,6 +149,8 @@ function listHttpNames(): Name[] {
 
       const contents = [requestBody?.content ?? {}, responses[200].content].flatMap(Object.values);
       for (const { schema = {} } of contents) listFields(schema);
+      // A generated client has a type for each named schema, also for that of a parameter.
+      for (const parameter of parameters) if ('in' in parameter) listFields(parameter.schema);
     }
   }
 

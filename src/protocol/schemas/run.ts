@@ -38,13 +38,13 @@ const payload = (encodings: readonly Encoding[]) =>
       'An `input` or `value` in serialized form. A response only has JSON values in this form if the request has the header `x-quorate-payloads: 1`, and uses `zstd` only with `x-quorate-zstd: 1`',
   });
 
-export const TaskPayloadSchema = payload(ENCODINGS);
+export const PayloadSchema = payload(ENCODINGS);
 /** Histories and arrays have no zstd, because their readers get them just as they are stored. */
-export const PayloadSchema = payload(['identity', 'br']);
+export const BrotliPayloadSchema = payload(['identity', 'br']);
 
 /** The fields beside an `input` or `value`. */
 export const PAYLOAD_FIELDS = {
-  payload: Type.Optional(TaskPayloadSchema),
+  payload: Type.Optional(PayloadSchema),
   payloadError: Type.Optional(
     Type.String({
       maxLength: 1000,

@@ -37,7 +37,7 @@ import {
   Time,
 } from './common.ts';
 import { requestFields, viewFields } from './options.ts';
-import { PAYLOAD_FIELDS, PayloadSchema, RunSchema } from './run.ts';
+import { BrotliPayloadSchema, PAYLOAD_FIELDS, RunSchema } from './run.ts';
 
 /** Exported so that OpenAPI has it as a named schema. */
 export const ConstraintSchema = Type.Unsafe(CONSTRAINT.schema);
@@ -89,7 +89,7 @@ const ArraySchema = Type.Object(
       }),
     ),
     payloads: Type.Optional(
-      Type.Array(PayloadSchema, {
+      Type.Array(BrotliPayloadSchema, {
         description:
           'The inputs of a handler in serialized form, which you can give instead of `inputs`',
       }),
@@ -623,7 +623,7 @@ export const SignalBodySchema = Closed({
   requestId: RequestId,
   value: Type.Optional(Type.Unknown()),
   ...PAYLOAD_FIELDS,
-  payload: Type.Optional(PayloadSchema),
+  payload: Type.Optional(BrotliPayloadSchema),
 });
 
 export const BulkProgressSchema = Type.Object({

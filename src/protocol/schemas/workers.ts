@@ -46,7 +46,7 @@ import {
   SecretName,
 } from './common.ts';
 import { CapabilitiesSchema, NodeUsageSchema } from './nodes.ts';
-import { PayloadSchema } from './run.ts';
+import { BrotliPayloadSchema } from './run.ts';
 import { InstanceStatusSchema } from './services.ts';
 import {
   AttemptResultSchema,
@@ -205,7 +205,7 @@ const ENTRY_FIELDS = {
   name: Type.String({ maxLength: MAX_NAME_CHARS }),
   /** When the handler made this call, it had seen only the entries below this index. */
   seen: Type.Optional(HistoryIndex),
-  payload: Type.Optional(PayloadSchema),
+  payload: Type.Optional(BrotliPayloadSchema),
   error: Type.Optional(Type.String({ maxLength: MAX_ENTRY_ERROR_CHARS })),
   tries: Type.Optional(HistoryIndex),
   elapsedMs: Type.Optional(Type.Integer({ minimum: 0, maximum: MAX_WAIT_MS })),
@@ -217,7 +217,7 @@ const ENTRY_FIELDS = {
 const ValuesSchema = Type.Array(
   Type.Object({
     name: CheckpointName,
-    payload: PayloadSchema,
+    payload: BrotliPayloadSchema,
     seen: HistoryIndex,
     chunkMark: Type.Optional(
       Type.Object({

@@ -4,7 +4,7 @@ import { type Static, Type } from 'typebox';
 import { PENDING_REASONS } from '../../model/queue.ts';
 import { INTERNAL } from '../../model/stability.ts';
 import { FINISHED_STATES } from '../../model/task.ts';
-import { MAX_WORKFLOW_TASKS } from '../../model/workflow.ts';
+import { MAX_WORKFLOW_TASKS, MEMBER_STATES } from '../../model/workflow.ts';
 import { Closed, Id, Labels, Nullable } from './common.ts';
 import { PAYLOAD_FIELDS } from './run.ts';
 import {
@@ -81,6 +81,8 @@ export const StateFilter = <State extends string>(states: readonly State[]) =>
   Type.Unsafe<State | 'unfinished'>(
     Type.Enum([...states, 'unfinished'], { description: '`unfinished` means pending or running' }),
   );
+
+export const MemberStateSchema = StateFilter(MEMBER_STATES);
 
 /** A workflow or an array. Times are milliseconds since 1970. */
 export const WorkflowViewSchema = Type.Object({

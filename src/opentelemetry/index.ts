@@ -14,7 +14,8 @@ import type { ClientMiddleware } from '../client/quorate-client.ts';
 import type { StoppedError } from '../worker/executors/errors.ts';
 import { peekReason } from '../worker/executors/handler/abort.ts';
 import { FOLLOWS_RUN, type Middleware } from '../worker/executors/handler/middleware.ts';
-import type { HandlerContext } from '../worker/index.ts';
+import { markAsWrapper } from '../worker/executors/handler/wrappers.ts';
+import type { HandlerContext, StepContext } from '../worker/index.ts';
 import { findRun, TracedRun } from './traced-run.ts';
 
 /**
@@ -102,7 +103,9 @@ function traceSteps({ step, runChildren }: HandlerContext, run: TracedRun): obje
     step: (name, body, options) =>
       step(
         name,
-        (stepContext) => traceTry(`step ${name}`, async () => body(stepContext)),
+        markAsWrapper(body, (stepContext: StepContext) =>
+          traceTry(`step ${name}`, async () => body(stepContext)),
+        ),
         traceUndo(name, options) as never,
       ) as never,
     runChildren(name, children, options) {

@@ -29,6 +29,7 @@ import { sleep, systemClock } from '../shared/clock.ts';
 import { type ExternalLogger, type Logger, silentLogger, toLogger } from '../shared/logger.ts';
 import { getCurrentOwner } from '../worker/executors/handler/current-attempt.ts';
 import { type Middleware, withMiddleware } from '../worker/executors/handler/middleware.ts';
+import { markAsWrapper } from '../worker/executors/handler/wrappers.ts';
 import type { WorkerOptions } from '../worker/options.ts';
 import { Worker } from '../worker/worker.ts';
 import { connectInMemory, type MemoryConnection } from './memory-connection.ts';
@@ -357,7 +358,11 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
 
       const tracked: Pick<HandlerContext, 'step' | 'runChildren'> = {
         step: (name, body, options) =>
-          step(name, (context) => track(body, context), trackUndo(options) as never) as never,
+          step(
+            name,
+            markAsWrapper(body, (context: StepContext) => track(body, context)),
+            trackUndo(options) as never,
+          ) as never,
         runChildren: (name, children, options) =>
           runChildren(name, children, trackUndo(options) as never),
       };

@@ -98,6 +98,27 @@ export const scenarios: Scenario[] = [
     }),
   ),
   {
+    name: 'changed steps: a query outside the steps fails once, and a catch reports that in a step',
+    max: { longestSeconds: 2 },
+    async run({ sdk, client, effect, startWorkers, finish }) {
+      const handlers = sdk.defineHandlers({
+        async order(_: null, { step, attempt }) {
+          try {
+            if (attempt === 1) throw new Error('ECONNRESET');
+          } catch (error) {
+            await step('notify', () => effect('notify'));
+            throw error;
+          }
+          await step('charge', () => effect('charge'));
+        },
+      });
+
+      await startWorkers(1, { handlers });
+      await client.submit('order', null);
+      await finish('1m');
+    },
+  },
+  {
     name: 'changed steps: parallel branches reach their steps in another order after a crash',
     max: { longestSeconds: 3 },
     async run({ sdk, cluster, client, effect, startWorkers, crash, finish }) {

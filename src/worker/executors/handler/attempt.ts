@@ -74,6 +74,7 @@ import { type StoppableAttempt, Stopping } from './stopping.ts';
 /** A handler that has been wrapped in its middleware and in the check of its input. */
 interface PreparedHandler {
   readonly run: Handler;
+  readonly givenFunction: object;
   readonly errors: readonly ErrorClass[];
 }
 
@@ -302,6 +303,7 @@ export class HandlerAttempt implements RunningAttempt, AttemptOfRun, StoppableAt
       port,
       mask: this.#createMask(),
       clock: this.#clock,
+      handlerFunction: this.#handler.givenFunction,
       errorClasses: this.#handler.errors,
       decode: this.decode,
       runBody: (body) => runAs(owner, body),

@@ -73,6 +73,7 @@ export function createHandlerExecutor(
       name,
       {
         run: applyMiddleware(getMiddleware(handler), toFunction(name, handler)),
+        givenFunction: typeof handler === 'function' ? handler : handler.run,
         errors: typeof handler === 'function' ? [] : (handler.errors ?? []),
         singleCalls: (getBatchSize(handler) ?? 1) > 1 ? new SingleCalls(options.clock) : null,
       },

@@ -8,6 +8,7 @@ import type {
 } from '../../../protocol/handlers.ts';
 import { checkHandlers } from './describe.ts';
 import { isIterator } from './json-loss.ts';
+import { markAsWrapper } from './wrappers.ts';
 
 /** The handler's result. To the compiler, it also says what a middleware added to the context. */
 export interface MiddlewareResult<Added> {
@@ -76,7 +77,7 @@ function createChain<Context>(chain: readonly Middleware[]): MiddlewareChain<Con
   // A handler object only carries its middleware, which must also enclose the check of its input.
   const wrap = (handler: Handlers[string]) =>
     typeof handler === 'function'
-      ? applyMiddleware(chain, handler)
+      ? markAsWrapper(handler, applyMiddleware(chain, handler))
       : { ...handler, [MIDDLEWARE]: [...chain, ...getMiddleware(handler)] };
   return {
     use: (middleware) => createChain([...chain, middleware as never]),

@@ -1,9 +1,18 @@
 /** A new step in the place of a finished step never runs, unless its author says that it is new. */
-import type { Handler, HandlerContext } from '../../../../src/index.ts';
+import {
+  type Handler,
+  type HandlerContext,
+  PostponeError,
+  withMiddleware,
+} from '../../../../src/index.ts';
+import { taskId } from '../../../../src/model/ids.ts';
+import { must } from '../../../../src/model/util/invariant.ts';
 import { RULES } from '../../../../src/model/versions.ts';
+import { traceAttempts } from '../../../../src/opentelemetry/index.ts';
 import t, { type Test } from '../../../support/exact-tap.ts';
 import { containing } from '../../../support/pattern.ts';
-import { ONCE, raise, start } from '../../../support/sdk/step-cluster.ts';
+import { openFleet } from '../../../support/probation/fleet.ts';
+import { ONCE, raise, START, start } from '../../../support/sdk/step-cluster.ts';
 
 /**
  * Runs `before` until it waits, and then deploys other code. In `code`, `+name` is an added step,
@@ -93,6 +102,85 @@ t.test('a name with the time does not charge twice', async (t) => {
     await step(`charge ${cluster.now()}`, effect('charge'));
     await sleep('rest', '1s');
   });
+  t.same([await outcomeAfter('1m'), log], ['pending', ['charge']]);
+});
+
+for (const error of [new Error('an outage'), new PostponeError('1s')])
+  t.test(`the steps of a catch and a finally are not renamed after a ${error.name}`, async (t) => {
+    const { cluster, log, submit, outcomeAfter } = await start(t);
+    cluster.loseWorkerAtEachStep('main');
+    await submit(async (_, { step }) => {
+      try {
+        await step('reserve', () => log.push('reserve'));
+        if (cluster.now() === START) throw error;
+        await step('charge', () => log.push('charge'));
+        await step('ship', () => log.push('ship'));
+        return 'done';
+      } catch (caught) {
+        await step('notify', () => log.push('notify'));
+        throw caught;
+      } finally {
+        await step('audit', () => log.push('audit'));
+      }
+    });
+    t.equal(await outcomeAfter('5m'), 'done');
+    t.same([...new Set(log)], ['reserve', 'notify', 'audit', 'charge', 'ship']);
+  });
+
+for (const end of ['an error', 'a sleep'])
+  t.test(`a name with the time does not charge twice after a catch and ${end}`, async (t) => {
+    const { cluster, log, submit, outcomeAfter } = await start(t);
+    await submit(async (_, { step, sleep, attempt }) => {
+      try {
+        if (attempt === 1) throw new Error('an outage');
+        await step(`charge ${cluster.now()}`, () => log.push('charge'));
+        await (end === 'a sleep' ? sleep('rest', '1s') : Promise.reject(new Error('an outage')));
+      } catch (error) {
+        await step('notify', () => log.push('notify'));
+        throw error;
+      }
+    });
+    t.same([await outcomeAfter('1m'), log], ['pending', ['notify', 'charge']]);
+  });
+
+t.test('tracing does not hide that the step of a catch is other work', async (t) => {
+  const { log, submit, outcomeAfter } = await start(t);
+  const { main } = withMiddleware(traceAttempts()).defineHandlers({
+    async main(_: unknown, { step, attempt }) {
+      if (attempt > 1) return step('charge', () => log.push('charge'));
+      await step('notify', () => log.push('notify'));
+      throw new Error('an outage');
+    },
+  });
+  await submit(main as Handler);
+  t.same([await outcomeAfter('1m'), log], [2, ['notify', 'charge']]);
+});
+
+t.test('a handler that keeps postponing itself after a step adds nothing to its history', async (t) => {
+  const poll: Handler = async (_, { step }) => {
+    await step('order', () => {});
+    throw new PostponeError('1s');
+  };
+  const fleet = await openFleet(t, { v1: { poll } });
+  const id = taskId(await fleet.submit('poll'));
+  const measureAfter = async (ms: number) => {
+    await fleet.elapse(ms);
+    return must(fleet.cluster.state.tasks.get(id)?.status.history, 'the task has begun').length;
+  };
+  t.equal(await measureAfter(2000), await measureAfter(5000));
+});
+
+t.test('a repair after an error must not rename a step, even with another function', async (t) => {
+  const { cluster, client, log, deploy, submit, outcomeAfter } = await start(t);
+  await submit(async (_, { step }) => {
+    await step('charge', () => log.push('charge'));
+    throw new TypeError('a bug');
+  });
+  t.equal(await outcomeAfter('1m'), 'failed');
+
+  await cluster.workers[0]?.close();
+  await deploy((_, { step }) => step('pay', () => log.push('pay')));
+  await client.retry('main');
   t.same([await outcomeAfter('1m'), log], ['pending', ['charge']]);
 });
 

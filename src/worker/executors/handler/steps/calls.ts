@@ -31,6 +31,8 @@ export interface StepsHost {
   /** Knows the secrets of the task, and those of the worker's service. */
   readonly mask: SecretMask;
   readonly clock: Clock;
+  /** Only its text is used (failed-runs.ts). */
+  readonly handlerFunction: object;
   readonly errorClasses: readonly ErrorClass[];
   /** Turns a stored value into what the handler gets (../../value-rule.ts). */
   readonly decode: Decoder;

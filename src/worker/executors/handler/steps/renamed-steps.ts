@@ -10,6 +10,7 @@
  * - The handler skips or reorders finished steps, because an answer moves it past those before.
  * - A new step comes beside or before a wait, or among steps that ran in parallel, whose order can
  *   change without any deploy.
+ * - The history ends with steps that may only have reacted to an error (failed-runs.ts).
  *
  * An inserted call is stored behind the outcomes that it precedes, so its answer does not move the
  * place. Otherwise an insertion would hide all the renames of the same deploy. For the same reason, a
@@ -23,7 +24,8 @@
 
 import { RENAMED_STEP } from '../../../../model/steps/renamed-steps.ts';
 import { codedError } from '../../errors.ts';
-import type { Call } from './calls.ts';
+import type { Call, StepsHost } from './calls.ts';
+import { FailedRuns } from './failed-runs.ts';
 import type { Replay, StoredCall } from './replay.ts';
 import { toUndoName } from './requests.ts';
 
@@ -38,6 +40,7 @@ export interface Mismatch {
 }
 
 export class RenamedSteps {
+  readonly failedRuns: FailedRuns;
   readonly #replay: Replay;
   readonly #calledNames: ReadonlySet<string>;
   /** The outcomes of earlier runs from the handler's place on. The next one comes last. */
@@ -51,7 +54,8 @@ export class RenamedSteps {
   readonly #newSolos = new Set<Call>();
 
   /** The run keeps `calledNames` up to date. */
-  constructor(replay: Replay, calledNames: ReadonlySet<string>) {
+  constructor(host: StepsHost, replay: Replay, calledNames: ReadonlySet<string>) {
+    this.failedRuns = new FailedRuns(host, replay);
     this.#replay = replay;
     this.#calledNames = calledNames;
 
@@ -106,6 +110,7 @@ export class RenamedSteps {
       call.isParallel = true;
     }
     this.#openSteps.add(call);
+    this.failedRuns.onStep(call);
 
     const { calls, withdrawnSteps } = this.#replay;
     if (calls.has(call.key) || withdrawnSteps.has(call.name) || call.isAdded) return;
@@ -125,7 +130,10 @@ export class RenamedSteps {
 
     // If an added step has replaced the task's last work, the task is past its history.
     if (this.#followsInsertion && !this.#hasLaterWork(finished)) return;
-    this.#suspects.push({ call, finished });
+
+    const isHarmless = (each: Finished): boolean =>
+      this.#answered.has(each) || this.failedRuns.isOtherWork(each, call);
+    if (!this.#ahead.every(isHarmless)) this.#suspects.push({ call, finished });
   }
 
   /** Returns a mismatch among the open steps, unless the handler has disproved it by now. */

@@ -42,6 +42,12 @@ import type { ParsedInput } from './parsed-input.ts';
 import { toUndoName } from './requests.ts';
 import type { StoredPart } from './restored-values.ts';
 
+/** Hashes of the text of a handler, and of the function of one of its steps. */
+interface CodeHashes {
+  readonly handler: string;
+  readonly body: string;
+}
+
 /** The payload of an entry of the kind `note`. */
 export type Note =
   /** What the handler's schema made of the input. */
@@ -85,6 +91,8 @@ export type Note =
   | { readonly type: 'failuresReset'; readonly before: number }
   /** The handler has had time to call the finished step with this name, and has not called it. */
   | { readonly type: 'missed' }
+  /** The step with this name was among the last of a run that threw (failed-runs.ts). */
+  | ({ readonly type: 'threwAfter' } & CodeHashes)
   /** Every body that has begun has a stored outcome. */
   | { readonly type: 'idle' }
   /** The handler has logged up to the entry's `seen`. */
@@ -162,6 +170,8 @@ export class Replay {
   readonly withdrawnSteps = new Set<string>();
   /** The names of the steps with a `missed` note. */
   readonly missedSteps = new Set<string>();
+  /** The `threwAfter` notes, by the names of their steps. */
+  readonly stepsBeforeErrors = new Map<string, CodeHashes>();
   /** The names of the steps whose last try has timed out, and has not been counted yet. */
   readonly timedOutSteps = new Set<string>();
   /**
@@ -457,6 +467,9 @@ export class Replay {
         return null;
       case 'missed':
         this.missedSteps.add(name);
+        return null;
+      case 'threwAfter':
+        this.stepsBeforeErrors.set(name, note);
         return null;
       case 'idle':
         this.#setBegun(-1);

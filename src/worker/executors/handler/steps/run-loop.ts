@@ -189,6 +189,7 @@ export class RunLoop {
    *
    * - `logged`: the handler has logged up to this place, so those lines must not be printed again.
    * - `restart`: the handler has failed outside its steps, so it must read its checkpoints anew.
+   * - `threwAfter`: the handler has thrown after these steps, so its next run may not call them.
    * - `idle`: every step that has begun has a stored outcome, so a cancel may skip all other steps.
    */
   #writeLastNotes(end: RunEnd): void {
@@ -209,6 +210,7 @@ export class RunLoop {
     const timedOutOutsideSteps = stop?.reason === 'timeout' && !stop.isTimeoutInStep;
     const hasFailed = threwOutsideSteps || (hasHandlerEnded && timedOutOutsideSteps);
     if (hasFailed && checkpoints.wasRead) writer.note({ type: 'restart' });
+    if (threwOutsideSteps) this.#run.renames?.failedRuns.writeNotes(writer);
 
     const mayRunAgain = hasFailed || isStopped;
     if (mayRunAgain && bodies.outcomes === 'complete') writer.note({ type: 'idle' });

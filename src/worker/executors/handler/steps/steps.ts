@@ -167,7 +167,7 @@ export class Steps {
     this.#unanswered = new UnansweredSteps(host.clock);
     this.#results = new RunResults(host);
     const checksNames = hasTaskRule(host.assignment, 'renamedSteps') && !this.isUndoRun;
-    this.#renames = checksNames ? new RenamedSteps(this.#replay, this.#calledNames) : null;
+    this.#renames = checksNames ? new RenamedSteps(host, this.#replay, this.#calledNames) : null;
     const stream = new StreamWriter(host, this.#sync, this.#checkpoints);
     this.#handlerStream = new HandlerStream(stream, { onRefused: (error) => this.#fail(error) });
 

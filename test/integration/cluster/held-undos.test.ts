@@ -79,6 +79,18 @@ t.test('a child holds its parent only if its own undoing is outstanding', async 
   t.same(undone.end('a', 'failed').undoOf('a'), RUNNING);
 });
 
+t.test('a failed irreversible step holds the parent, unless it has an undo', async (t) => {
+  const SHIPPING: Entry = { kind: 'irreversible', name: 'ship' };
+  for (const ending of ['failed', 'succeeded'] as const) {
+    const order = startOrder().begin('w:0', SHIPPING).end('w:0', ending);
+    t.same(order.end('a', 'failed').undoOf('a'), ['outstanding', 'w:0']);
+  }
+
+  const checked = startOrder().begin('w:0', SHIPPING, { kind: 'undoable', name: 'ship' });
+  checked.end('w:0', 'failed').run('w:0').append('w:0', { kind: 'undone', name: '' });
+  t.same(checked.end('w:0', 'cancelled').end('a', 'failed').undoOf('a'), RUNNING);
+});
+
 t.test("after the parent's own irreversible step, its later steps are undone", async (t) => {
   const order = ship(startOrder(), 'w:0').append('a', SHIPPED, { ...CHARGE, name: 'insure' });
   t.same(order.end('a', 'failed').undoOf('a'), RUNNING);

@@ -1,8 +1,8 @@
 /*
  * Suppose that a parent charges a card, and runs a child for each of two parcels. One parcel leaves,
  * and the other child fails. Only a person can say whether the order is refunded now. So once a
- * descendant has passed an irreversible step, or has ended with its undoing outstanding, it *holds*
- * the undos of all its ancestors:
+ * descendant has passed an irreversible step, or may have left work behind at its end, it *holds* the
+ * undos of all its ancestors:
  *
  * - An ancestor that does not succeed ends with its undoing outstanding (`needsUndo`). A cancel of
  *   that finished task begins the undoing (`undoFinished`), and a retry continues its work.
@@ -12,11 +12,22 @@
  *   changes, so the mark waits in the last entry of its history until the ancestor is retried.
  */
 import { hasTaskRule } from '../../../model/steps/task-rules.ts';
+import { getUndoState } from '../../../model/steps/undo.ts';
 import type { Task } from '../../../model/task.ts';
 import { hasRule } from '../../../model/versions.ts';
 import { findTaskOrRemains, type Reader } from '../../queries/workflows/workflows.ts';
 import type { ApplyContext, TaskEntry } from '../../state/state.ts';
 import { changeHeader, headerOf, putEntry, readEntry } from '../../state/steps/records.ts';
+
+/**
+ * For a task that has finished. An irreversible step may fail after its effect, and without an `undo`
+ * nothing has checked that. Within one task, such a step prevents the refund too.
+ */
+export function mayHaveLeftWork(task: Task): boolean {
+  const { history } = task.status;
+  const hasUncheckedStep = history?.irreversible === 'begun' && history.undo === undefined;
+  return hasUncheckedStep || getUndoState(task) === 'outstanding';
+}
 
 export function holdUndosOfAncestors(context: ApplyContext, descendant: Task): void {
   const { state } = context;

@@ -51,7 +51,7 @@ import {
   onInstanceFinished,
   onPreflightFinished,
 } from '../services/instances.ts';
-import { holdUndosOfAncestors } from '../steps/held-undos.ts';
+import { holdUndosOfAncestors, mayHaveLeftWork } from '../steps/held-undos.ts';
 import { noteUndoneChild } from '../steps/manual-retry.ts';
 import { beginUndoing, endUndoing, setForced } from '../steps/undo.ts';
 import { cancelHistory, endChildren, parkWaits } from '../steps/waits.ts';
@@ -464,7 +464,7 @@ export function finishTask(
     result,
   });
   if (hasHistory(task)) noteUndoneChild(context, task);
-  if (getUndoState(task) === 'outstanding') holdUndosOfAncestors(context, task);
+  if (mayHaveLeftWork(task)) holdUndosOfAncestors(context, task);
   archiveTask(context, task, finalState, ranMs);
   if (task.own.links?.dependsOn.length) markRolledBack(context, task);
   notifyOwner(context, task);

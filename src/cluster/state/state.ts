@@ -265,6 +265,15 @@ export type ClusterEvent =
       readonly outcome: 'failed' | 'timedOut' | 'rejected' | 'lost';
       readonly reason: string | null;
     }
+  /** A run has written a note with a warning, which is the entry before `length` (solo-steps.ts). */
+  | {
+      readonly type: 'stepHeld';
+      readonly taskId: TaskId;
+      readonly length: number;
+      readonly warning: string;
+    }
+  /** A renamed step has kept a handler from getting its cancel (commands/steps/renamed-steps.ts). */
+  | { readonly type: 'cleanupSkipped'; readonly queue: string }
   | { readonly type: 'nodeChanged'; readonly nodeId: NodeId; readonly session: Session }
   | { readonly type: 'nodeRemoved'; readonly nodeId: NodeId };
 

@@ -37,7 +37,6 @@ import {
 } from './nodes.ts';
 import { computeProxyAlerts } from './proxy.ts';
 import { computeFailingQueueAlerts, computeQueueAlerts, computeUndoAlerts } from './queues.ts';
-import { computeMismatchAlerts } from './renamed-steps.ts';
 import { computeRestorePauseAlerts } from './restore.ts';
 import { computeScheduleAlerts } from './schedules.ts';
 import { findCause } from './service-causes.ts';
@@ -50,6 +49,7 @@ import {
 } from './services.ts';
 import type { AlertQuery, AlertSources } from './sources.ts';
 import { computeBlockAlerts, computeStallAlerts } from './stalls.ts';
+import { computeHeldStepAlerts, computeMismatchAlerts } from './steps.ts';
 import { computeFailureAlerts, computeNoNodeAlerts, computeUnschedulableAlerts } from './tasks.ts';
 import { computeVolumeBackupAlerts } from './volume-backups.ts';
 import { computeWorkflowAlerts, computeWorkflowAlertsByQueue } from './workflows.ts';
@@ -121,8 +121,9 @@ function collectAlerts(sources: AlertSources, options: AlertOptions): DetailedAl
     ...computeNodeProblemAlerts(replica, query),
     ...listTrouble(query),
     ...computeBlockAlerts(replica, query),
+    ...computeHeldStepAlerts(replica.recorder.stepTroubles, query),
     ...computeUndoAlerts(query),
-    ...computeMismatchAlerts(query),
+    ...computeMismatchAlerts(replica.recorder.stepTroubles, query),
     ...computeScheduleAlerts(query),
     ...(isForPerson
       ? computeWorkflowAlerts(replica.finished, query)

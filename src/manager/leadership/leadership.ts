@@ -245,6 +245,8 @@ export class Leadership implements ControllerContext {
 
     switch (event.type) {
       case 'placeable':
+      case 'stepHeld':
+      case 'cleanupSkipped':
       case 'started':
         return;
       case 'progressed':

@@ -98,7 +98,7 @@ export interface HistoryEntry {
   readonly seen?: number;
   /** A step's value or error, a note, or in an `end` the signal's value. Opaque to managers. */
   readonly payload?: SerializedValue;
-  /** For a failure, a backoff or an `end` with a `code`: what went wrong, in one line. */
+  /** For a failure, a backoff or an `end` with a `code`: what went wrong. For a note: a warning. */
   readonly error?: string;
   /** For a step, failure or backoff: how many tries have counted, including this one. */
   readonly tries?: number;

@@ -5,6 +5,9 @@ import type { Attempt, Task } from '../task.ts';
 /** The name tells this mismatch from the others, which fail their task. */
 export const RENAMED_STEP = { name: 'RenamedStepError', code: 'stepMismatch' } as const;
 
+/** In the error of such a task after a cancel or its deadline. The alert suggests a search for it. */
+export const CLEANUP_SKIPPED = 'could not react to that';
+
 export const hasRenamedStep = ({ errors: [error] }: Pick<Attempt, 'errors'>): boolean =>
   error?.name === RENAMED_STEP.name && error.code === RENAMED_STEP.code;
 

@@ -4,7 +4,7 @@
  * a saga's work would stay half done. So the task is postponed until a deploy has repaired the code.
  */
 
-import { hasRenamedStep } from '../../../model/steps/renamed-steps.ts';
+import { CLEANUP_SKIPPED, hasRenamedStep } from '../../../model/steps/renamed-steps.ts';
 import { hasTaskRule } from '../../../model/steps/task-rules.ts';
 import type { AttemptResult } from '../../../model/task.ts';
 import { isJob } from '../../../model/tasks/kind.ts';
@@ -31,7 +31,8 @@ export function endMismatchedRun(
 
   // The handler does not get the cancel, because its `catch` would not know of the finished steps.
   if (undoReason !== null) {
-    const reason = `${undoReason}. The handler could not react to that: ${result.error}`;
+    const reason = `${undoReason}. The handler ${CLEANUP_SKIPPED}: ${result.error}`;
+    context.events.push({ type: 'cleanupSkipped', queue: task.schedulingClass.queue });
     changeTask(context, task, { attempts: withReason(task, reason) });
     endAttempt(context, task, 'cancelled', reason, { ...result, errors: [], nonRetryable: false });
     return;

@@ -187,6 +187,12 @@ function applyEntryEffects(
     case 'undone':
       noteUndoEntry(context, task, sent.kind);
       break;
+    case 'note':
+      if (sent.error !== undefined) {
+        const { length } = headerOf(task);
+        context.events.push({ type: 'stepHeld', taskId: task.id, length, warning: sent.error });
+      }
+      break;
     case 'irreversible':
       changeHeader(context, task, { irreversible: headerBefore.irreversible ?? 'begun' });
       break;

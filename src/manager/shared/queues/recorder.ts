@@ -17,6 +17,7 @@ import type {
   ThroughputRange,
 } from '../../../protocol/schemas/overview.ts';
 import type { QueueActivityView, QueueView } from '../../../protocol/schemas/queues.ts';
+import { StepTroubles } from '../step-troubles.ts';
 import { NodeTimes } from '../times/node-times.ts';
 import { QueueTimes } from '../times/queue-times.ts';
 import { FAILING_WINDOW_MS, FailureTrend } from './failure-trend.ts';
@@ -68,6 +69,7 @@ export class QueueRecorder {
   /** Percentiles need too much memory for the intervals of a day, so they have their own record. */
   readonly queueTimes = new QueueTimes();
   readonly nodeTimes = new NodeTimes();
+  readonly stepTroubles = new StepTroubles();
 
   /** When the record began. Null until the first call of `advance`. */
   #beganAt: ClusterTime | null = null;
@@ -118,6 +120,7 @@ export class QueueRecorder {
    */
   record(events: readonly ClusterEvent[]): void {
     for (const event of events) {
+      this.stepTroubles.record(event, this.#nowMs);
       if (event.type === 'assigned' && isJob(event)) {
         const figures = this.#open.getOrCreate(event.queue);
         figures.started++;

@@ -156,19 +156,22 @@ t.test('tracing does not hide that the step of a catch is other work', async (t)
   t.same([await outcomeAfter('1m'), log], [2, ['notify', 'charge']]);
 });
 
-t.test('a handler that keeps postponing itself after a step adds nothing to its history', async (t) => {
-  const poll: Handler = async (_, { step }) => {
-    await step('order', () => {});
-    throw new PostponeError('1s');
-  };
-  const fleet = await openFleet(t, { v1: { poll } });
-  const id = taskId(await fleet.submit('poll'));
-  const measureAfter = async (ms: number) => {
-    await fleet.elapse(ms);
-    return must(fleet.cluster.state.tasks.get(id)?.status.history, 'the task has begun').length;
-  };
-  t.equal(await measureAfter(2000), await measureAfter(5000));
-});
+t.test(
+  'a handler that keeps postponing itself after a step adds nothing to its history',
+  async (t) => {
+    const poll: Handler = async (_, { step }) => {
+      await step('order', () => {});
+      throw new PostponeError('1s');
+    };
+    const fleet = await openFleet(t, { v1: { poll } });
+    const id = taskId(await fleet.submit('poll'));
+    const measureAfter = async (ms: number) => {
+      await fleet.elapse(ms);
+      return must(fleet.cluster.state.tasks.get(id)?.status.history, 'the task has begun').length;
+    };
+    t.equal(await measureAfter(2000), await measureAfter(5000));
+  },
+);
 
 t.test('a repair after an error must not rename a step, even with another function', async (t) => {
   const { cluster, client, log, deploy, submit, outcomeAfter } = await start(t);
@@ -205,24 +208,40 @@ t.test('a cancel ends the task, without a step or a catch that misses its work',
     await outcomeAfter('20m');
 
     await client.cancel('main');
-    t.same([await outcomeAfter('5s'), await listAlerts()], ['cancelled', []]);
+    t.equal(await outcomeAfter('5s'), 'cancelled');
+    t.match(await listAlerts(), [
+      { subject: 'main', text: /^In the last hour.*catch and finally/ },
+    ]);
     t.same(log, ['charge']);
     t.match((await client.getTask('main')).result?.error, containing("finished step 'charge'"));
 
     change('charge wait');
     await client.retry('main');
-    t.equal(await outcomeAfter('1m'), 'done');
+    t.same([await outcomeAfter('1h'), await listAlerts()], ['done', []]);
   }
+});
+
+t.test('an alert says so if the cancel itself is the first to meet the renamed step', async (t) => {
+  const { client, change, listAlerts, outcomeAfter } = await startOrder(t, 'charge wait');
+  change('pay wait');
+  await client.cancel('main');
+
+  t.equal(await outcomeAfter('59m'), 'cancelled');
+  t.match(await listAlerts(), [{ text: containing("--text 'could not react to that'") }]);
+  const found = client.listTasks({ queue: 'main', text: 'could not react to that' });
+  t.same(await Array.fromAsync(found, ({ id }) => id), ['main']);
 });
 
 t.test('a deadline fails the task', async (t) => {
   const deadline = new Date(2_000_000_600_000);
-  const { client, log, change, outcomeAfter } = await startOrder(t, 'charge wait', { deadline });
+  const order = await startOrder(t, 'charge wait', { deadline });
+  const { client, log, change, listAlerts, outcomeAfter } = order;
   change('pay wait');
   await client.signal('main', 'go');
 
   t.same([await outcomeAfter('605s'), log], ['failed', ['charge']]);
   t.match((await client.getTask('main')).result?.error, /deadline.*'pay'/);
+  t.match(await listAlerts(), [{ text: containing('catch and finally') }]);
 });
 
 t.test('a cancelled saga whose step was renamed has its undoing outstanding', async (t) => {

@@ -98,22 +98,31 @@ for (const [what, [react, ending]] of Object.entries(CATCHES))
 for (const waiting of ['ship', 'mail'])
   t.test(`a deadlock says that ${waiting} waits`, async (t) => {
     const story = await start(t, { handlerWait: 20 });
-    const { cluster, submit, call, solo, stateAfter } = story;
+    const { cluster, client, submit, call, solo, stateAfter } = story;
     const lock = Promise.withResolvers<void>();
     const takeLock = (name: string) => () => name !== waiting && lock.promise;
-    await submit((_, context) =>
-      Promise.all([
+    await submit(async (_, context) => {
+      await Promise.all([
         solo(context, 'ship', takeLock('ship')),
         (waiting === 'mail' ? context.sleep('pause', '1s') : Promise.resolve()).then(() =>
           call(context, 'mail', takeLock('mail')),
         ),
-      ]),
-    );
-    await cluster.advance('1m');
+      ]);
+      await context.step('archive', story.takes('10m'));
+    });
+    const listAlertsAfter = async (duration: string) => {
+      await cluster.advance(duration);
+      return (await client.cluster.getAlerts()).filter(({ code }) => code === 'taskStuck');
+    };
+
+    t.same(await listAlertsAfter('1m'), []);
+    const text = containing(`step '${waiting}' waits for step`);
+    t.match(await listAlertsAfter('5m'), [{ subject: 'main', text }]);
     t.match(await readLog(story), new RegExp(`^step '${waiting}' waits for step .*\n$`));
 
     lock.resolve();
-    t.same(await stateAfter('1m'), ['succeeded', undefined]);
+    t.same(await listAlertsAfter('1m'), []);
+    t.same(await stateAfter('10m'), ['succeeded', undefined]);
   });
 
 for (const isCancelled of [false, true])

@@ -145,6 +145,12 @@ export const forever = (): Promise<never> => new Promise(() => {});
 export const toStepKey = ({ stepKey, taskId }: Assignment, name: string): string =>
   `${stepKey ?? taskId}/${toDerivedName('', name)}`;
 
+/** Four such names and a sentence fit into the `error` of an entry. */
+const MAX_SHOWN_NAME_CHARS = 200;
+
+export const toShownName = ({ name }: Pick<Call, 'name'>): string =>
+  name.slice(0, MAX_SHOWN_NAME_CHARS).toWellFormed();
+
 export const toEntry = (note: Note) =>
   ({ kind: 'note', payload: encodeValue(note) as SerializedValue }) as const;
 

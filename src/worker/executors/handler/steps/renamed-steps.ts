@@ -24,12 +24,10 @@
 
 import { RENAMED_STEP } from '../../../../model/steps/renamed-steps.ts';
 import { codedError } from '../../errors.ts';
-import type { Call, StepsHost } from './calls.ts';
+import { type Call, type StepsHost, toShownName } from './calls.ts';
 import { FailedRuns } from './failed-runs.ts';
 import type { Replay, StoredCall } from './replay.ts';
 import { toUndoName } from './requests.ts';
-
-const MAX_SHOWN_NAME_CHARS = 200;
 
 type Finished = StoredCall & { readonly outcome: NonNullable<StoredCall['outcome']> };
 
@@ -168,9 +166,7 @@ const ranAlone = ({ isParallel, outcome }: Finished): boolean =>
   !isParallel && outcome.entry.kind !== 'end';
 
 export function toMismatchError({ call, finished }: Mismatch): Error {
-  const [newName, oldName] = [call, finished].map(({ name }) =>
-    name.slice(0, MAX_SHOWN_NAME_CHARS).toWellFormed(),
-  );
+  const [newName, oldName] = [call, finished].map(toShownName);
   const message = `the new step '${newName}' is in the place of the finished step '${oldName}', and might repeat its work. If the step was renamed, or its name changes from run to run, deploy code that calls it '${oldName}'. If it is other work, give it the option added: true`;
   return Object.assign(codedError(RENAMED_STEP.code, message), { name: RENAMED_STEP.name });
 }

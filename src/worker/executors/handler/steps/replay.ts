@@ -93,6 +93,8 @@ export type Note =
   | { readonly type: 'missed' }
   /** The step with this name was among the last of a run that threw (failed-runs.ts). */
   | ({ readonly type: 'threwAfter' } & CodeHashes)
+  /** The step with this name has long waited for its turn. The entry's `error` is for an alert. */
+  | { readonly type: 'stalled' }
   /** Every body that has begun has a stored outcome. */
   | { readonly type: 'idle' }
   /** The handler has logged up to the entry's `seen`. */
@@ -473,6 +475,8 @@ export class Replay {
         return null;
       case 'idle':
         this.#setBegun(-1);
+        return null;
+      case 'stalled':
         return null;
       case 'logged':
         // This note only carries a `seen`, which `add` has counted.

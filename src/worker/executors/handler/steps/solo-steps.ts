@@ -22,7 +22,7 @@
  */
 import type { Timer } from '../../../../shared/clock.ts';
 import { codedError } from '../../errors.ts';
-import type { Call, StepsHost } from './calls.ts';
+import { type Call, type StepsHost, toEntry, toShownName } from './calls.ts';
 import type { SharedRun } from './phase.ts';
 import { ReachWait, setTimerWithinAttempt } from './reach-wait.ts';
 import { type Replay, toKey } from './replay.ts';
@@ -35,7 +35,7 @@ import type { UnansweredSteps } from './unsettled-calls.ts';
 const MAX_CLEARING_MS = 5000;
 /** The time for a `catch` to report its error outside a step, before a solo in doubt starts. */
 const CATCH_MS = 1000;
-/** A deadlock looks like a slow step, so after this time the run only says who waits for whom. */
+/** A deadlock looks like a slow step, so after this time the run only reports who waits for whom. */
 const STALL_MS = 30_000;
 
 /** What the solos need of their run. */
@@ -58,6 +58,8 @@ export class Solos {
   /** How many failures of steps the handler has had time to react to. */
   #awaitedFailures = 0;
   #stallTimer: Timer | null = null;
+  /** The handler's `seen` when a stall was last reported. */
+  #stalledAt: number | null = null;
   /** In the order of their calls. */
   readonly #waiting = new Set<Call>();
   /** The solos that will never start, because the handler has ended while they were waiting. */
@@ -179,14 +181,16 @@ export class Solos {
   }
 
   #reportStall(): void {
-    const { open, bodies } = this.#run;
+    const { open, bodies, answers, writer } = this.#run;
     const running = bodies.firstRunning;
     const held = open.values().find((call) => call.kind === 'step' && this.holds(call));
-    if (running === undefined || held === undefined) return;
+    if (running === undefined || held === undefined || this.#stalledAt === answers.seen) return;
+    this.#stalledAt = answers.seen;
 
-    this.#host.warn(
-      `step '${held.name}' waits for step '${running.name}', because an irreversible step runs alone. If '${running.name}' awaits '${held.name}', or a lock around it, the task will hang: call one step after the other`,
-    );
+    const [waiter, awaited] = [held, running].map(toShownName);
+    const warning = `step '${waiter}' waits for step '${awaited}', because an irreversible step runs alone. If '${awaited}' awaits '${waiter}', or a lock around it, the task will hang: call one step after the other`;
+    this.#host.warn(warning);
+    writer.append(held, { ...toEntry({ type: 'stalled' }), error: warning });
   }
 
   #hasEnded(call: Call): boolean {

@@ -1,7 +1,8 @@
 /*
  * Failures are kept until somebody retries them, but successes expire. So by the time of a retry,
  * the dependency of a failed task may be gone. The task has run, so that dependency was met, and the
- * retry *skips* the dependencies. What remains is that the task must not miss a result in silence:
+ * retry *skips* the dependencies, unless one of them may have been retried with another outcome.
+ * What remains is that the task must not miss a result in silence:
  *
  * - A handler fails with `resultPurged` if it asks for the results.
  * - A program gets a results file that does not exist.
@@ -13,9 +14,12 @@ import type { TaskId } from '../../../model/ids.ts';
 import { type AttemptResult, NO_RESULT, type Task } from '../../../model/task.ts';
 import { hasRule } from '../../../model/versions.ts';
 import {
+  conditionOf,
   dependencyId,
   getEnding,
+  isMet,
   isOutside,
+  needsFailure,
   wantsResult,
   workflowOf,
 } from '../../../model/workflow.ts';
@@ -27,14 +31,45 @@ import { changeLinks } from '../../state/tasks/change.ts';
 const MAX_CHECKED_DEPENDENCIES = 16;
 
 /** Whether this finished task can run again although one of its dependencies is gone. */
-export function mayRunWithoutDependencies({ state }: Reader, task: Task): boolean {
+export function mayRunWithoutDependencies(reader: Reader, task: Task): boolean {
+  const { state } = reader;
   const { dependsOn = [], hadNoVariables = false } = task.own.links ?? {};
   // The task would no longer wait for a dependency that is being retried.
   const hasOpenDependency = dependsOn.some((each) => state.tasks.has(dependencyId(each)));
   const missesNoVariable =
     hadNoVariables || (getEnding(task).hasRun && listVariableSources(task).length === 0);
 
-  return hasRule(state, 'retriesWithoutDependencies') && !hasOpenDependency && missesNoVariable;
+  return (
+    hasRule(state, 'retriesWithoutDependencies') &&
+    !hasOpenDependency &&
+    missesNoVariable &&
+    areConditionsStillMet(reader, task)
+  );
+}
+
+/**
+ * A failed refund must not run once its shipment has been retried with success. That success expires,
+ * so a failure counts only for as long as it is stored.
+ */
+function areConditionsStillMet(reader: Reader, task: Task): boolean {
+  let [awaitsFailure, hasFailure] = [false, false];
+  for (const each of task.own.links?.dependsOn ?? []) {
+    const on = conditionOf(each);
+    const dependency = findDependency(reader, task, dependencyId(each));
+    const holds = dependency === null ? !needsFailure(on) : isMet(on, getEnding(dependency));
+
+    if (needsFailure(on)) {
+      awaitsFailure = true;
+      hasFailure ||= holds;
+    } else if (!holds) return false;
+  }
+  return hasFailure || !awaitsFailure;
+}
+
+/** Null if it is gone. A task that was submitted later has only reused the dependency's id. */
+export function findDependency(reader: Reader, task: Task, id: TaskId): Task | null {
+  const found = findTaskOrRemains(reader, id);
+  return found !== null && found.submitted.revision <= task.submitted.revision ? found : null;
 }
 
 /** Called just before a task finishes without success. */
@@ -49,9 +84,8 @@ export function noteResultVariables(context: ApplyContext, task: TaskEntry): voi
     return;
 
   const givesNoVariable = (id: TaskId): boolean => {
-    const dependency = findTaskOrRemains(context, id);
-    if (dependency === null || dependency.submitted.revision > task.submitted.revision)
-      return false;
+    const dependency = findDependency(context, task, id);
+    if (dependency === null) return false;
     const { payload, value }: AttemptResult = dependency.status.result ?? NO_RESULT;
     return dependency.options.kind === 'workflow' || (payload === undefined && value === null);
   };

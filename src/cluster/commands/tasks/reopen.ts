@@ -49,9 +49,12 @@ export function reopen(
   const groupSeq = findOwnHalt(state, finished.id)?.groupSeq ?? 0;
 
   const skipsDependencies =
-    (maySkipDependencies(context, finished, choices) &&
-      findMissingDependency(context, finished) !== null) ||
+    (findMissingDependency(context, finished) !== null &&
+      maySkipDependencies(context, finished, choices)) ||
     undefined;
+  // A separate rollback counts until the failed work has run again.
+  const leavesFailure =
+    choices.leavesFailures || choices.isForUndo || onlyUndoes(finished, choices);
 
   removeHalt(state.queues, finished.id);
   markRetried(context, finished);
@@ -77,6 +80,7 @@ export function reopen(
     history,
     generation,
     groupSeq,
+    rolledBackBy: leavesFailure ? finished.status.rolledBackBy : null,
   };
   addTask(context, spec, {
     status: onlyUndoes(finished, choices) ? { ...status, ...UNDOING } : status,

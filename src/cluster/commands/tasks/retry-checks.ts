@@ -36,7 +36,7 @@ import { findForcedDescendant } from '../steps/forced-descendants.ts';
 import { findMissingChoice, findRetryObstacle } from '../steps/manual-retry.ts';
 import { getSearchCost } from '../workflows/end-tasks.ts';
 import { findUnfinishedDelete } from './delete-mark.ts';
-import { mayRunWithoutDependencies } from './lost-dependencies.ts';
+import { findDependency, mayRunWithoutDependencies } from './lost-dependencies.ts';
 
 /** The work units (end-tasks.ts) spent so far. Each check adds its own cost. */
 export type Cost = { units: number };
@@ -49,6 +49,8 @@ export interface StepChoices {
   readonly cancelReason?: string | undefined;
   /** A workflow is reopened only so that one of its members can be undone. */
   readonly isForUndo?: boolean;
+  /** A workflow is reopened for one of its members, and other members stay failed or cancelled. */
+  readonly leavesFailures?: boolean;
 }
 
 /** Whether the reopened task will run nothing but the undos of its steps. */
@@ -238,12 +240,7 @@ function checkLinks(
 }
 
 export function findMissingDependency(context: Reader, task: Task): TaskId | null {
-  for (const dependency of listDependencyIds(task)) {
-    const found = findTaskOrRemains(context, dependency);
-    // A task submitted later has only reused the dependency's id, and might depend on this task.
-    if (found === null || found.submitted.revision > task.submitted.revision) return dependency;
-  }
-  return null;
+  return listDependencyIds(task).find((id) => findDependency(context, task, id) === null) ?? null;
 }
 
 /** An undoing waits for no dependency, so a dependency that is gone must not prevent it. */

@@ -17,7 +17,7 @@ import type { TaskId } from '../../../model/ids.ts';
 import { findUndoHolder, getUndoState, hasUndoBegun } from '../../../model/steps/undo.ts';
 import type { Task } from '../../../model/task.ts';
 import { hasRule } from '../../../model/versions.ts';
-import { getEnding, isComplete, RETRY_GRACE_MS } from '../../../model/workflow.ts';
+import { getEnding, getTally, isComplete, RETRY_GRACE_MS } from '../../../model/workflow.ts';
 import { findChildren } from '../../queries/steps/history.ts';
 import { findTaskOrRemains } from '../../queries/workflows/workflows.ts';
 import { dequeue } from '../../state/queues/waiting-tasks.ts';
@@ -144,7 +144,7 @@ export function undoFinished(context: ApplyContext, command: CommandOf<'cancel'>
  */
 function reopenOnRequest(context: ApplyContext, task: Task, choices: RetryChoices): Outcome | null {
   const { state } = context;
-  const { dependents } = choices;
+  const { dependents, leavesFailures = false } = choices;
   const rejection =
     checkKey(state, task) ??
     checkOverlap(state, task) ??
@@ -153,7 +153,7 @@ function reopenOnRequest(context: ApplyContext, task: Task, choices: RetryChoice
 
   // An undoing cannot turn the task into a success, so its followers have nothing to repeat.
   const isForUndo = choices.isForUndo || onlyUndoes(task, choices);
-  const parentRejection = reopenParent(context, task, { dependents, isForUndo });
+  const parentRejection = reopenParent(context, task, { dependents, isForUndo, leavesFailures });
   if (parentRejection !== null) return parentRejection;
   if (!isForUndo) retryFollowers(context, task, choices);
 
@@ -228,7 +228,11 @@ function reopenParent(context: ApplyContext, task: Task, choices: RetryChoices):
 
   if (parent.status.state === 'succeeded' && task.status.state !== 'failed' && !choices.isForUndo)
     return rejected(task.id, `its workflow ${id} has succeeded`);
-  if (parent.status.state !== 'pending') return reopenOnRequest(context, parent, choices);
+  if (parent.status.state !== 'pending') {
+    const { failed, cancelled } = getTally(parent);
+    const leavesFailures = choices.leavesFailures || failed + cancelled > 1;
+    return reopenOnRequest(context, parent, { ...choices, leavesFailures });
+  }
   return context.state.graph.workflows.get(id)?.record.stop === null
     ? null
     : rejected(task.id, `its workflow ${id} is stopping its tasks: wait until it has finished`);

@@ -19,7 +19,7 @@ import { RECORD_LOST } from '../../../../src/model/task.ts';
 import { withOptions } from '../../../../src/model/tasks/spec.ts';
 import { RETRY_GRACE_MS } from '../../../../src/model/workflow.ts';
 import { submit, VERSION_11 } from '../../../support/cluster/replicas.ts';
-import { RetryStory } from '../../../support/cluster/retry-story.ts';
+import { after, RetryStory } from '../../../support/cluster/retry-story.ts';
 import {
   A,
   add,
@@ -215,6 +215,29 @@ t.test('a task does not skip a dependency that runs again', async () => {
     .end('a', 'failed');
 
   cluster.accepts(deleteTask('gone'), retry('optional'));
+  cluster.refuses(retry('a'), { code: 'dependencyNotFound' });
+});
+
+t.test('a task does not skip a dependency that has another outcome by now', async () => {
+  const cluster = new RetryStory().start('charge').end('charge', 'succeeded');
+  cluster.start('ship').end('ship', 'failed');
+  cluster.accepts(add(after(job('refund', {}, 'charge'), 'ship', 'ranAndFailed')));
+  cluster.run('refund').end('refund', 'failed').accepts(deleteTask('charge'));
+  cluster.accepts(retry('refund')).run('refund').end('refund', 'failed');
+
+  cluster.accepts({ ...retry('ship'), afterRollback: true });
+  cluster.run('ship').end('ship', 'succeeded');
+  cluster.refuses(retry('refund'), { code: 'dependencyNotFound' });
+  cluster.accepts(deleteTask('ship')).refuses(retry('refund'), { code: 'dependencyNotFound' });
+});
+
+t.test('a task does not skip an optional dependency whose retry was cancelled', async () => {
+  const cluster = new RetryStory().start('gone').end('gone', 'succeeded');
+  cluster.start('optional', { allowFailure: true }).end('optional', 'failed');
+  cluster.accepts(add(job('a', {}, 'gone', 'optional')));
+  cluster.run('a').end('a', 'failed');
+
+  cluster.accepts(deleteTask('gone'), retry('optional'), cancel('optional'));
   cluster.refuses(retry('a'), { code: 'dependencyNotFound' });
 });
 

@@ -47,8 +47,9 @@ export function findUnfinishedDelete(reader: Reader, task: Task): string | null 
   let ancestor: Task | null = task;
   for (let depth = 0; ancestor !== null && depth < MAX_CHECKED_ANCESTORS; depth++) {
     ancestor = findFinishedAbove(reader, ancestor);
+    // What remains of a deleted ancestor keeps the mark, and a child that owes an undo outlives it.
     // The caller may not be allowed to see the ancestor, so it is not named.
-    if (ancestor?.status.isBeingDeleted)
+    if (ancestor?.status.isBeingDeleted && !ancestor.status.isErased)
       return 'the delete of its workflow or of an ancestor has begun: repeat that delete to finish it';
   }
   return null;

@@ -18,8 +18,8 @@ import { TaskCalls } from './task-calls.ts';
 import { type BulkFilter, type BulkResult, changeAll } from './tasks/bulk.ts';
 import { checkSignalValue } from './tasks/check-input.ts';
 import {
+  type NamedRetryOptions,
   type NamedRetryResult,
-  type RetryChoices,
   retryNamed,
   toRetryChoices,
 } from './tasks/named-retries.ts';
@@ -104,7 +104,7 @@ export class TaskChanges<Name extends string, Work extends AnyWork> extends Task
    * The order may have been refunded if a task with `ranAndFailed` or `always` has run after the
    * failure, or if a child's parent no longer waits for it. The retry is then rejected, unless you
    * pass `afterRollback`. It is also rejected if a newer task has the same unique key with `coalesce`
-   * or `replace`. Use `rerun` for such a task.
+   * or `replace`. Use `rerun` for such a task, or `afterRollback` if it is a member or child.
    * @throws QuorateError taskNotFound; taskFinished if it has succeeded; taskNotFinished while it
    * is being cancelled; retryRejected, and what `submit` throws.
    */
@@ -139,7 +139,7 @@ export class TaskChanges<Name extends string, Work extends AnyWork> extends Task
    * Like a `retry` for each id in turn, with one request. Each result is a state or an error.
    * @internal
    */
-  retryNamed(ids: readonly string[], options: RetryChoices): Promise<NamedRetryResult[]> {
+  retryNamed(ids: readonly string[], options: NamedRetryOptions): Promise<NamedRetryResult[]> {
     return retryNamed(this.caller, ids, options);
   }
 

@@ -136,7 +136,7 @@ const TaskQuerySchema = Query({
 });
 const AfterRollback = Type.Boolean({
   description:
-    'Retries although a task with `ranAndFailed` or `always` has run after the failure, and may have undone earlier work. A retry by id then also runs a child on which its parent has given up',
+    'Retries although a task with `ranAndFailed` or `always` has run after the failure, and may have undone earlier work. A retry by id then also runs a child on which its parent has given up, or an outdated member or child',
 });
 
 /** The fields with which a bulk change selects its tasks. */
@@ -286,6 +286,7 @@ const ROWS = {
     body: Closed({
       ids: Type.Array(Id, { maxItems: MAX_NAMED_RETRIES }),
       ...Query(RetryChoices).properties,
+      dryRun: Type.Optional(Type.Boolean({ description: 'Only predicts the refusals' })),
     }),
     response: Type.Object({ results: Type.Array(tasks.NamedRetrySchema) }),
   },

@@ -58,6 +58,7 @@ export const RETRY: TaskAction<Flags> = {
     client
       .retryTasks(filter, { ...toOptions(flags), dependents: false, dryRun: true })
       .catch(skipIfDenied),
+  predictRefusals,
   actOnIds: retryTogether,
   act: async (client, taskId, flags) => {
     const task = await client.retry(taskId, toOptions(flags));
@@ -67,6 +68,32 @@ export const RETRY: TaskAction<Flags> = {
   },
   line: formatOutcome,
 };
+
+async function predictRefusals(client: Client, taskIds: string[], flags: Flags) {
+  const refused: { id: string; error: QuorateError }[] = [];
+  for (let from = 0; from < taskIds.length; from += MAX_NAMED_RETRIES) {
+    const batch = taskIds.slice(from, from + MAX_NAMED_RETRIES);
+    const results = await client
+      .retryNamed(batch, { ...toOptions(flags), dryRun: true })
+      .catch(skipIfUnpredictable);
+    if (results === null) break;
+
+    for (const [index, id] of batch.entries()) {
+      const error = results[index];
+      if (error instanceof QuorateError) refused.push({ id, error });
+    }
+  }
+  return refused;
+}
+
+/** During a rolling upgrade, a manager of 0.14.0 rejects the unknown field `dryRun`. */
+function skipIfUnpredictable(error: unknown): null {
+  const isUnknown = error instanceof QuorateError && error.code === 'invalidRequest';
+  if (!isUnknown) return skipIfDenied(error);
+
+  printStderr('a manager is too old to predict refusals, so the list may include refused tasks');
+  return null;
+}
 
 type Retried = Pick<RetriedTask, 'id' | 'state' | 'dependents'>;
 
@@ -132,7 +159,7 @@ export const command = (): Command =>
     )
     .option(
       AFTER_ROLLBACK_FLAG,
-      'retry although a task with ranAndFailed or always has run after the failure, or although the parent of a child that you name has given up on it. Work that has succeeded does not run again, even if it has been undone',
+      'retry although a task with ranAndFailed or always has run after the failure, or although a member or child that you name is outdated, or its parent has given up on it. Work that has succeeded does not run again, even if it has been undone',
     )
     .hook('preAction', (retry) => {
       if (retry.opts()['fresh'] === true)

@@ -11,6 +11,10 @@ export interface RetryChoices {
   readonly afterRollback?: boolean;
 }
 
+export interface NamedRetryOptions extends RetryChoices {
+  readonly dryRun?: true;
+}
+
 export type NamedRetryResult =
   { readonly state: TaskView['state']; readonly dependents: string[] } | QuorateError;
 
@@ -18,7 +22,7 @@ export const toRetryChoices = ({
   fresh,
   abortedSteps,
   afterRollback,
-}: RetryChoices): Omit<BodyOf<'retryNamedTasks'>, 'ids'> => ({
+}: RetryChoices): Omit<BodyOf<'retryNamedTasks'>, 'ids' | 'dryRun'> => ({
   ...(fresh === true && { checkpoints: 'drop' }),
   ...(abortedSteps !== undefined && { abortedSteps }),
   ...(afterRollback === true && { afterRollback }),
@@ -27,9 +31,9 @@ export const toRetryChoices = ({
 export async function retryNamed(
   caller: Caller,
   ids: readonly string[],
-  choices: RetryChoices,
+  { dryRun, ...choices }: NamedRetryOptions,
 ): Promise<NamedRetryResult[]> {
-  const body = { ids: [...ids], ...toRetryChoices(choices) };
+  const body = { ids: [...ids], ...toRetryChoices(choices), ...(dryRun && { dryRun }) };
   const { results } = await caller.request('retryNamedTasks', { body });
   return results.map((result) =>
     'code' in result ? fromProblem({ ...result, code: toErrorCode(result) }) : result,

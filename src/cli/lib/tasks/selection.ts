@@ -73,6 +73,12 @@ export interface TaskAction<Flags extends SelectionFlags> {
   ) => Promise<BulkResult | null>;
   /** For `--dry-run` with ids: how many descendants would go too. Null if that is unknown. */
   readonly countDescendants?: (client: Client, taskIds: string[]) => Promise<number | null>;
+  /** For `--dry-run` with ids: the tasks that would be refused, as far as the leader can tell. */
+  readonly predictRefusals?: (
+    client: Client,
+    taskIds: string[],
+    flags: Flags,
+  ) => Promise<BulkResult['rejected']>;
   /** Returns why a task stays although it matches, if the task's view alone tells that. */
   readonly findRefusal?: (task: TaskView, filter: Filter) => QuorateError | null;
   /** Changes the named tasks, and prints a line for each. Default: `actInTurn`. */
@@ -126,7 +132,11 @@ async function applyToIds<Flags extends SelectionFlags>(
   if (flags.dryRun === true) {
     const tasks = await Promise.all(taskIds.map((id) => client.getTask(id)));
     const descendants = await action.countDescendants?.(client, taskIds);
-    return printDryRun(tasks, descendants, action.done, flags);
+    const refused = (await action.predictRefusals?.(client, taskIds, flags)) ?? [];
+    const leftOut = new Set(refused.map(({ id }) => id));
+
+    printRejections(refused);
+    return printDryRun(tasks, leftOut, descendants, action.done, flags);
   }
 
   continueOnOutputError(CHANGES_STAY);
@@ -172,13 +182,7 @@ async function previewMatches<Flags extends SelectionFlags>(
   const leftOut = new Set([...(preview?.leftOut ?? []), ...refused.map(({ id }) => id)]);
 
   printRejections([...(preview?.rejected ?? []), ...refused]);
-  printDryRun(
-    tasks.filter(({ id }) => !leftOut.has(id)),
-    preview?.descendants,
-    action.done,
-    flags,
-  );
-  if (leftOut.size > 0) printStderr(`${pluralize(leftOut.size, 'task')} would be left out`);
+  printDryRun(tasks, leftOut, preview?.descendants, action.done, flags);
   return tasks.length;
 }
 
@@ -197,14 +201,17 @@ function formatTasks(count: number, descendants: number | null | undefined): str
 }
 
 function printDryRun(
-  tasks: readonly TaskView[],
+  selected: readonly TaskView[],
+  leftOut: ReadonlySet<string>,
   descendants: number | null | undefined,
   done: string,
   flags: SelectionFlags,
 ): void {
+  const tasks = selected.filter(({ id }) => !leftOut.has(id));
   if (flags.json === true) for (const task of tasks) printJson(task);
   else if (tasks.length > 0) print(formatTaskTable(tasks, clusterNowMs()));
   printStderr(`${formatTasks(tasks.length, descendants)} would be ${done}`);
+  if (leftOut.size > 0) printStderr(`${pluralize(leftOut.size, 'task')} would be left out`);
 }
 
 /** Shows the progress and the result of a change in the leader, and returns its number of tasks. */

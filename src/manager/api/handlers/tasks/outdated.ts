@@ -22,12 +22,21 @@ import { schedulingQueueOf } from '../../../../model/queue.ts';
 import type { Task } from '../../../../model/task.ts';
 import type { ClusterTime } from '../../../../model/time.ts';
 import { hasRule } from '../../../../model/versions.ts';
-import { getEnding, hasOwnEnding, workflowOf } from '../../../../model/workflow.ts';
+import {
+  getEnding,
+  hasOwnEnding,
+  memberId,
+  workflowOf,
+  workflowSize,
+} from '../../../../model/workflow.ts';
 import type { Replica } from '../../../replica/replica.ts';
 import { getClusterFlags } from '../../../shared/cluster-flags.ts';
 
 const PACKS_PER_PAGE = 16;
 const HEADS_PER_PAGE = 2000;
+/** The search below a task has no pauses. These bound its part beyond the task's own members. */
+const MAX_FURTHER_READS = 2000;
+const MAX_SEARCHED_PARENTS = 100;
 
 /** A task's place among the tasks with its key. */
 interface Submit {
@@ -57,21 +66,48 @@ const isNewer = (a: Submit, b: Submit): boolean =>
     Number(b.wasReplaced) - Number(a.wasReplaced) ||
     a.queuedSeq - b.queuedSeq) > 0;
 
-/** The failed and cancelled members or children of a task that may have a key which replaces others. */
+/**
+ * The failed and cancelled members and descendants that a retry of the task would run again, and that
+ * may have a key which replaces others. The nearest come first.
+ */
 export function listKeyedBelow(reader: Reader, task: Task): Task[] {
-  const childrenIds = task.status.finishedAt === null ? [] : listReopenedChildren(reader, task);
-  const workflows = [task, ...childrenIds.flatMap((id) => findChildren(reader, task, id) ?? [])];
+  const keyed: Task[] = [];
+  const parents = [task];
+  let furtherReads = 0;
 
-  const memberIds = workflows.flatMap((workflow) =>
-    // The key of an array belongs to the array, and not to its elements.
-    (workflowOf(workflow)?.names ?? []).map((name) => `${workflow.id}:${name}` as TaskId),
-  );
-  return memberIds.flatMap((id) => {
-    const slot = findSlot(reader.state.finished, id, reader.lookup);
-    if (slot === null || slot.state === 'succeeded' || !slot.mayReplaceOthers) return [];
-    // A member that has never had its turn is not the reason for the retry.
-    return hasOwnEnding(slot.getTask()) && !slot.isDeleted ? slot.getTask() : [];
-  });
+  // The loop also visits the parents that it adds.
+  for (const parent of parents) {
+    // An element has no key, but its children may have.
+    const isFurther = parent !== task || workflowOf(parent)?.array !== undefined;
+    for (const id of listIdsBelow(reader, parent)) {
+      if (isFurther && ++furtherReads > MAX_FURTHER_READS) return keyed;
+      const slot = findSlot(reader.state.finished, id, reader.lookup);
+      if (slot === null || slot.isDeleted || slot.state === 'succeeded') continue;
+
+      // A history counts as a payload.
+      const mayBeParent = slot.kind === 'workflow' || slot.mayHavePayloads;
+      const isSearched = mayBeParent && parents.length < MAX_SEARCHED_PARENTS;
+      // A member that has never had its turn is not the reason for the retry.
+      if (!(isSearched || slot.mayReplaceOthers) || !hasOwnEnding(slot.getTask())) continue;
+
+      if (slot.mayReplaceOthers) keyed.push(slot.getTask());
+      if (isSearched) parents.push(slot.getTask());
+    }
+  }
+  return keyed;
+}
+
+/** The members of a workflow, or the children that the retry of a parent would reopen. */
+function* listIdsBelow(reader: Reader, task: Task): Generator<TaskId> {
+  const childrenIds = task.status.finishedAt === null ? [] : listReopenedChildren(reader, task);
+  for (const above of [
+    task,
+    ...childrenIds.flatMap((id) => findChildren(reader, task, id) ?? []),
+  ]) {
+    const workflow = workflowOf(above);
+    for (let index = 0; workflow !== undefined && index < workflowSize(workflow); index++)
+      yield memberId(above.id, workflow, index);
+  }
 }
 
 /** Finds the tasks that a newer task with the same key has made outdated. */

@@ -24,6 +24,7 @@ import {
 import { adviseAfterForce, wasForced } from '../../../../cluster/commands/steps/forced-cancels.ts';
 import { checkPermission } from '../../../../cluster/commands/table.ts';
 import {
+  adviseAfterRollback,
   checkTaskItself,
   passesKeyHolder,
   rejected,
@@ -108,7 +109,12 @@ export class RetryCheck {
     const lineage = runsWorkAgain(task, options) ? [task, ...this.#listAbove(task)] : [];
     const unsuccessful = options.afterRollback ? [] : lineage.filter((one) => !isComplete(one));
     const roots = unsuccessful.filter(({ own }) => own.links?.parent === undefined);
-    const keyed = lineage.filter((one) => this.#addKey(one));
+    // Programs pass `afterRollback` to bulk retries for the sake of cleanups. That must not also run
+    // every child whose parent has refunded it.
+    const isOverridden = this.#areNamed && options.afterRollback === true;
+    // No `rerun` can replace an outdated member or child, without which the work above it cannot end.
+    const ignoresOwnKey = isOverridden && task.own.links?.parent !== undefined;
+    const keyed = lineage.slice(ignoresOwnKey ? 1 : 0).filter((one) => this.#addKey(one));
     const below =
       lineage.length === 0 || options.fresh ? [] : listKeyedBelow(this.#getReader(), task);
     const keyedBelow = below.filter((one) => this.#addKey(one));
@@ -119,9 +125,6 @@ export class RetryCheck {
       if (failedAt !== null) this.#rollbacks.include(failedAt);
     }
 
-    // Programs pass `afterRollback` to bulk retries for the sake of cleanups. That must not also run
-    // every child whose parent has refunded it.
-    const isOverridden = this.#areNamed && options.afterRollback === true;
     const skipsAncestors = isOverridden || status.finishedAt === null || isComplete(task);
     const candidate: Candidate = {
       id,
@@ -272,7 +275,7 @@ export class RetryCheck {
       const member = this.#canSee(memberId) ? `its task ${memberId}` : 'one of its tasks';
       return rejected(
         id,
-        `it would run ${member} again, whose input is out of date, because a newer task has the same unique key. Retry its other failed tasks by their ids, or submit its work again`,
+        `it would run ${member} again, whose input is out of date, because a newer task has the same unique key. Retry its failed tasks by their ids, or submit its work again`,
       );
     }
 
@@ -297,12 +300,7 @@ export class RetryCheck {
     const reason = `${newer} ${relation}${above}`;
     if (outdated.options.scheduleId !== '') return leaveOut(id, reason);
 
-    const standsAlone =
-      outdated.id === id && outdated.options.kind === 'job' && !outdated.own.links?.parent;
-    const advice = standsAlone
-      ? OVERRIDE_ADVICE + shell`quorate rerun ${id}`
-      : 'If its work is still needed, submit that work again';
-    return rejected(id, `${reason}, so its input is out of date. ${advice}`);
+    return rejected(id, `${reason}, so its input is out of date. ${adviseOutdated(id, outdated)}`);
   }
 
   #canSee(id: TaskId): boolean {
@@ -314,6 +312,14 @@ export class RetryCheck {
     const command = { type: 'retry', taskId: id, ...options } as const;
     return describeRejection(rejection, { replica: this.#replica, command, caller: this.#caller });
   }
+}
+
+function adviseOutdated(id: TaskId, outdated: Task): string {
+  if (outdated.id === id && outdated.own.links?.parent !== undefined)
+    return adviseAfterRollback(id);
+  if (outdated.id === id && outdated.options.kind === 'job')
+    return OVERRIDE_ADVICE + shell`quorate rerun ${id}`;
+  return 'If its work is still needed, submit that work again';
 }
 
 function checkRollbacks(reader: Reader, command: Retry, lineage: Task[]): Rejection | null {

@@ -97,10 +97,12 @@ export function retryHandlers({ replica }: HandlersOptions) {
       };
     },
 
-    retryNamedTasks: async ({ body: { ids, ...choices } }, context) => {
+    retryNamedTasks: async ({ body: { ids, dryRun, ...choices } }, context) => {
       const { caller = null } = context;
       const options = toOptions(choices);
       const check = await prepareCheck(replica, ids, options, caller);
+      if (dryRun) return { results: ids.map((id) => predict(replica, check, id, options, caller)) };
+
       // The commands are proposed without a pause, so they keep their order and share a write.
       const begin = async (id: string) => {
         const begun = await beginRetry(replica, check, id, options, context);
@@ -153,6 +155,20 @@ async function prepareCheck(
   }
   await check.searchAll();
   return check;
+}
+
+/** Throws QuorateError taskNotFound. */
+function predict(
+  replica: Replica,
+  check: RetryCheck,
+  id: string,
+  options: RetryOptions,
+  caller: Caller | null,
+): NamedRetry {
+  const task = requireTask(replica, id, caller);
+  const refusal = check.findRefusal(check.add(task, options));
+  if (refusal !== null) return { code: refusal.code, detail: refusal.message };
+  return { state: task.status.state, dependents: [] };
 }
 
 /** Proposes the command before its first pause. Throws QuorateError for a refusal. */

@@ -147,6 +147,34 @@ t.test("a workflow's rollback covers the children of its members", async (t) => 
   await expectRefusal(t, 'kids:0', REFUNDED);
 });
 
+t.test('the refund of one element outlasts the retry of another', async (t) => {
+  const { call, submitRefund, report, expectRefusal, retry } = await open();
+  const tasks = [{ id: 'ship', run, array: { from: 0, to: 1 } }];
+  await call('submitWorkflow', { body: { id: 'orders', tasks } });
+  for (const id of ['orders:ship:0', 'orders:ship:1']) await report(id, 'failed');
+  await submitRefund('orders:ship:0');
+  await report('refund', 'succeeded');
+
+  await retry('orders:ship:1', { afterRollback: true });
+  await report('orders:ship:1', 'succeeded');
+  await expectRefusal(t, 'orders:ship:0', REFUNDED);
+});
+
+t.test('a dry run by id predicts the refusals of a retry by id', async (t) => {
+  const { call, submit, failChild, append, report, getStatus } = await open();
+  await submit('order');
+  await failChild('order');
+  await append('order', BEGIN_REFUND, 2);
+  await report('order', 'failed');
+
+  const predict = async (choices = {}) =>
+    (await call('retryNamedTasks', { body: { ids: ['kids:0'], dryRun: true, ...choices } }))
+      .results;
+  t.match(await predict(), [{ code: 'retryRejected', detail: /order no longer waits/ }]);
+  t.same(await predict({ afterRollback: true }), [{ state: 'failed', dependents: [] }]);
+  t.equal(getStatus('kids:0').state, 'failed');
+});
+
 t.test('a limited token does not learn the id of a refund', async (t) => {
   const { call, submit, submitRefund, report } = await open();
   await submit('ship');
@@ -192,6 +220,27 @@ t.test('an outdated member or child is not run by the retry above it', async (t)
   await expectRefusal(t, 'flow', /would run its task flow:save again/);
   await expectRefusal(t, 'parent', /would run its task kids:0 again/);
   await t.resolves(retry('flow:mail'));
+});
+
+t.test('an outdated member or child needs its own id and afterRollback', async (t) => {
+  const { submit, append, report, expectRefusal, retry, changeAll } = await open();
+  await submit('parent');
+  await append('parent', children('parent', 'kids', job(':0', PRICE)));
+  for (const id of ['kids:0', 'parent']) await report(id, 'failed');
+  await submit('alone', PRICE);
+  await report('alone', 'failed');
+  await submit('new', PRICE);
+  await report('new', 'succeeded');
+
+  await expectRefusal(t, 'kids:0', /out of date.* quorate retry --after-rollback kids:0/);
+  const override = { afterRollback: true };
+  await t.rejects(retry('parent', override), { message: /would run its task kids:0 again/ });
+  await t.rejects(retry('alone', override), { message: /quorate rerun alone/ });
+  const bulk = await changeAll('retryTasks', { filter: { ids: ['kids:0'] }, ...override });
+  t.equal(bulk.changed, 0);
+
+  const retried = await retry('kids:0', { ...override, dependents: 'retry' });
+  t.same(retried.dependents, ['parent']);
 });
 
 t.test('an outdated dependent is named, and stays failed', async (t) => {

@@ -12,7 +12,7 @@ async function startShop({ sdk, effect, startWorkers }: Application, ...names: s
   };
   const handlers = sdk.defineHandlers({
     work,
-    parent: (children: never, { runChildren }) => runChildren('children', children),
+    parent: (children: { name: string }[], { runChildren }) => runChildren('children', children),
     async book(_: unknown, { step }) {
       await step('reserve', () => work('reserve'), { undo: () => work('release') });
       throw new sdk.NonRetryableError('declined');

@@ -16,6 +16,10 @@ const listPath = (command: Command): Command[] =>
   command.parent === null ? [] : [...listPath(command.parent), command];
 const namesOf = (command: Command): string[] => listPath(command).map((step) => step.name());
 
+/** Like `--help`, which is not among the options either, `--help-all` ends every command at once. */
+const listOptions = ({ options }: Command): Option[] =>
+  options.filter(({ long }) => long !== '--help-all');
+
 async function load(name: string): Promise<Command> {
   const top = await program([name]);
   for (const command of listTree(top)) command.configureOutput({ writeErr: () => {} });
@@ -69,7 +73,7 @@ slow.test('a flag of a parent command reaches the subcommand, or is refused', as
     const parse = createParser(top);
     for (const command of listTree(top)) {
       for (const parent of listPath(command).slice(0, -1)) {
-        for (const option of parent.options) {
+        for (const option of listOptions(parent)) {
           const [outer, all] = [namesOf(parent), namesOf(command)];
           const required = listRequired(command);
           const own = command.options.find(({ long }) => long === option.long);
@@ -128,7 +132,7 @@ t.test('a list refuses the flags for one thing, and the other way round', async 
     if (!command.commands.some((child) => child.name() === 'show')) continue;
 
     const { list = '', one = '', both = '' } = FORMS[name] ?? {};
-    for (const option of command.options) {
+    for (const option of listOptions(command)) {
       const flag = option.long ?? '';
       if (!listOwnFlags(command).includes(flag) || both.split(' ').includes(flag)) continue;
       const isForList = list === 'all' || list.split(' ').includes(flag);

@@ -14,6 +14,7 @@ import {
   listClassMembers,
   listPrototypes,
 } from '../model/util/class-members.ts';
+import { stringifyPayload } from '../model/util/json-numbers.ts';
 import { findLostGetter, findLostPrivateField } from './tasks/check-input.ts';
 
 /** A deeper value will be refused, and copying all of it could overflow the stack. */
@@ -22,6 +23,8 @@ const MAX_DEPTH = 2 * MAX_JSON_DEPTH;
 const TOO_DEEP = Symbol('too deep');
 
 type Fields = Record<PropertyKey, unknown>;
+/** The copy of each object that has been seen, so that cycles end. */
+type Copies = Map<object, object>;
 
 /** Functions, signals, streams and instances with private state are shared instead of copied. */
 export function copyValue<Value>(value: Value): Value {
@@ -34,9 +37,11 @@ export function copyValue<Value>(value: Value): Value {
 }
 
 /** PERF: an input of 128 KiB has thousands of literals and arrays, so this does not track those. */
-function copyQuickly(value: unknown, copies: Map<object, object>, levels: number): unknown {
+function copyQuickly(value: unknown, copies: Copies, levels: number): unknown {
   if (typeof value !== 'object' || value === null) return value;
   if (levels === 0) throw TOO_DEEP;
+  // A spread would drop a hidden `toJSON`, and so reveal the fields that it leaves out.
+  if (hasToJson(value)) return copyPart(value, copies, 0);
 
   const prototype = Object.getPrototypeOf(value);
   if (prototype === Array.prototype) {
@@ -56,18 +61,45 @@ function copyQuickly(value: unknown, copies: Map<object, object>, levels: number
   return fields;
 }
 
-function copyPart(part: unknown, copies: Map<object, object>, depth: number): unknown {
+/** `willBeCompared` is true inside a value whose copy `copyIfFaithful` checks as a whole. */
+function copyPart(part: unknown, copies: Copies, depth: number, willBeCompared = false): unknown {
   if (typeof part !== 'object' || part === null || depth > MAX_DEPTH) return part;
   const known = copies.get(part);
   if (known !== undefined) return known;
 
+  const hasOwnJson = hasToJson(part) && !types.isDate(part) && !types.isTypedArray(part);
+  return hasOwnJson && !willBeCompared
+    ? copyIfFaithful(part, copies, depth)
+    : copyObject(part, copies, depth, willBeCompared);
+}
+
+/**
+ * Middleware must convert a value with `toJSON`, such as the row of an ORM. Such a value may keep its
+ * state where no copy reaches, as in a WeakMap or a proxy, and its copy would then send wrong data.
+ */
+function copyIfFaithful(part: object, copies: Copies, depth: number): object {
+  const earlierCopies = copies.size;
+  try {
+    const copy = types.isProxy(part) ? part : copyObject(part, copies, depth, true);
+    if (copy === part || stringifyPayload(copy) === stringifyPayload(part)) return copy;
+  } catch {
+    // For example, the getter of a relation that has not been loaded throws.
+  }
+
+  // The copies of its parts may be unfinished, and another field may refer to the same parts.
+  for (const seen of copies.keys().drop(earlierCopies)) copies.delete(seen);
+  copies.set(part, part);
+  return part;
+}
+
+function copyObject(part: object, copies: Copies, depth: number, willBeCompared: boolean): object {
   const copy = createShell(part);
   if (copy === null) return part;
   copies.set(part, copy);
   const prototype = Object.getPrototypeOf(part);
   if (Object.getPrototypeOf(copy) !== prototype) Object.setPrototypeOf(copy, prototype);
 
-  const copyChild = (child: unknown): unknown => copyPart(child, copies, depth + 1);
+  const copyChild = (child: unknown): unknown => copyPart(child, copies, depth + 1, willBeCompared);
   if (types.isMap(part))
     for (const [key, item] of part) Map.prototype.set.call(copy, key, copyChild(item));
   else if (types.isSet(part))

@@ -45,8 +45,8 @@ import { Workflow, type WorkflowOptions } from './workflow.ts';
  * `next` with the task or with a changed copy to submit it. `next` rejects if the cluster rejects
  * the task. However the caller has written the task, its `run` has the form of the HTTP API here.
  *
- * The task is a copy of what the caller has passed, with the same classes. An instance with private
- * fields cannot be copied, so convert it before your first `await`.
+ * The task is a copy of what the caller has passed, with the same classes. A proxy with `toJSON`, or
+ * an instance with private state, cannot be copied, so convert it before your first `await`.
  */
 export type ClientMiddleware = (
   task: TaskWithId,

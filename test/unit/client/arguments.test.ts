@@ -391,6 +391,65 @@ t.test('an instance with a private method is copied, and its methods still work'
   t.same([JSON.stringify(copy), copy.getSender()], ['{"to":"ann"}', 'us']);
 });
 
+t.test('middleware converts a value with toJSON as if it had the original', async (t) => {
+  const cents = new WeakMap<object, number>();
+  class Price {
+    readonly currency = 'EUR';
+    constructor() {
+      cents.set(this, 5);
+    }
+    toJSON(): object {
+      return { currency: this.currency, cents: cents.get(this) };
+    }
+  }
+  class Row {
+    number = 1;
+    toJSON(): number {
+      return this.number;
+    }
+  }
+  const loadRelation = (): never => {
+    throw new Error('the relation is not loaded');
+  };
+  function toJSON(this: { price: Price }): object {
+    return [this.price];
+  }
+  const price = new Price();
+  const input = {
+    order: Object.assign(new Row(), { price, toJSON }),
+    user: Object.defineProperty({ password: 'secret' }, 'toJSON', { value: () => 'ann' }),
+    users: Object.assign([{ password: 'secret' }], { toJSON: () => ['ann'] }),
+    price,
+    lazy: Object.defineProperty(new Row(), 'posts', { enumerable: true, get: loadRelation }),
+    reused: new Row(),
+  };
+  const expected = JSON.parse(JSON.stringify(input));
+  const convert: ClientMiddleware = (task, next) =>
+    next({ ...task, run: JSON.parse(JSON.stringify(task.run)) });
+
+  await using cluster = await createTestCluster();
+  const flow = cluster.createClient({ middleware: [convert] }).workflow('w');
+  flow.add('mail', input, { id: 'a' });
+  input.reused.number = 2;
+  await flow.submit();
+  t.match(await cluster.client.getTask('w:a'), { run: { input: expected } });
+});
+
+t.test("middleware can read the columns that a row's proxy provides", async (t) => {
+  const row = new Proxy(
+    { columns: { id: 7 }, toJSON: () => 'row' },
+    { get: (target, key) => Reflect.get(target, key) ?? Reflect.get(target.columns, key) },
+  );
+  t.equal(Reflect.get(copyValue({ row }).row, 'id'), 7);
+});
+
+t.test('the builder of a workflow does not send what a hidden toJSON leaves out', async (t) => {
+  await using client = createClient();
+  const flow = client.workflow();
+  flow.add('mail', Object.defineProperty({ password: 'secret' }, 'toJSON', { value: () => ({}) }));
+  await t.rejects(flow.submit(), { name: 'InvalidInputError' });
+});
+
 t.test('raw JSON stays raw in a copy', async (t) => {
   const value = { price: JSON.rawJSON('1.10') };
   t.equal(JSON.stringify(copyValue(value)), '{"price":1.10}');

@@ -29,6 +29,7 @@ export class TaskReader {
   /** Not the set of `waitFor`, whose long poll would have to be renewed after each batch. */
   readonly #set: WaitSet;
   #batch: Batch | null = null;
+  #openReads = 0;
 
   constructor(caller: Caller) {
     this.#caller = caller;
@@ -45,11 +46,13 @@ export class TaskReader {
       return this.#caller.request('getTask', input, limits);
 
     const startedAt = this.#caller.context.clock.nowMs();
-    const batch = this.#joinBatch();
-    await batch.isComplete;
-
-    const task = batch.size >= MIN_SHARED_READS ? await this.getSnapshot(id) : null;
-    return task ?? this.#caller.request('getTask', input, { ...limits, startedAt });
+    this.#openReads++;
+    try {
+      const task = (await this.#shouldShare()) ? await this.getSnapshot(id) : null;
+      return task ?? (await this.#caller.request('getTask', input, { ...limits, startedAt }));
+    } finally {
+      this.#openReads--;
+    }
   }
 
   /** See Client.getSnapshot. */
@@ -59,6 +62,17 @@ export class TaskReader {
     const deadlineAt = this.#caller.context.clock.nowMs() + Math.min(attemptMs, timeoutMs / 2);
     const outcome = await this.#set.wait({ taskId, immediate: true }, deadlineAt, undefined);
     return outcome === 'refused' || outcome === 'expired' ? null : outcome;
+  }
+
+  async #shouldShare(): Promise<boolean> {
+    // Let the caller begin its other reads, as in `Promise.all`.
+    await Promise.resolve();
+    // A lone read does not wait for the event loop, which the fake timers of a test may have stopped.
+    if (this.#openReads < MIN_SHARED_READS) return false;
+
+    const batch = this.#joinBatch();
+    await batch.isComplete;
+    return batch.size >= MIN_SHARED_READS;
   }
 
   #joinBatch(): Batch {

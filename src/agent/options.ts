@@ -1,7 +1,8 @@
 import { checkName, checkOptions, type OptionNames } from '../client/check-options.ts';
+import { parseDurationOption } from '../client/duration.ts';
 import type { ClientMiddleware } from '../client/quorate-client.ts';
 import { DEFAULT_LIMITS, DEFAULT_TIMING } from '../manager/shared/config.ts';
-import type { TemporalDuration } from '../model/temporal.ts';
+import { isTemporalDuration, type TemporalDuration } from '../model/temporal.ts';
 import type { Handlers } from '../protocol/handlers.ts';
 import type { ExternalLogger, Logger } from '../shared/logger.ts';
 import type { WorkerOptions } from '../worker/options.ts';
@@ -101,4 +102,8 @@ export function checkAgentOptions(options: AgentOptions): void {
   checkOptions('startAgent', options, OPTION_NAMES);
   checkNames('startAgent manager', options.manager ?? {}, MANAGER_FLAGS);
   checkNames('startAgent worker', options.worker ?? {}, WORKER_OPTIONS);
+
+  // The manager would get a negative duration as milliseconds, and could not quote what was given.
+  for (const [name, value] of Object.entries(options.manager ?? {}))
+    if (isTemporalDuration(value)) parseDurationOption(name, value);
 }

@@ -39,4 +39,8 @@ t.test('an agent takes values of Temporal, and closes at the end of its block', 
   await t.rejects(startAgent({ ...options, manager: monthly }), {
     message: /^taskRetention: P1M has months or years/,
   });
+  const negative = { taskRetention: Temporal.Duration.from({ hours: -1 }) };
+  await t.rejects(startAgent({ ...options, manager: negative }), {
+    message: /^taskRetention: expected a duration .* got '-PT1H'$/,
+  });
 });

@@ -67,6 +67,18 @@ class ArgumentTests(unittest.TestCase):
             with self.subTest(name):
                 self.assertEqual(self.send(name, changes=True), self.send(name, changes=False))
 
+    def test_run_goes_through_the_submit_of_a_subclass(self):
+        class TenantClient(AsyncQuorateClient):
+            async def submit(self, task, /, input=None, **options):
+                return await super().submit(task, input, **options, labels={"tenant": "a"})
+
+        async def run():
+            async with TenantClient("127.0.0.1:1", "") as client:
+                await client.run("mail")
+
+        self.assertRaisesRegex(QuorateError, "no", asyncio.run, run())
+        self.assertIn(b'"labels":{"tenant":"a"}', self.bodies.pop())
+
     def test_frameworks_still_see_coroutine_functions(self):
         for name in list_methods(AsyncQuorateClient) - {"stream"}:
             self.assertTrue(is_async(getattr(self.client, name)), name)

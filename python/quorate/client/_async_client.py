@@ -133,10 +133,10 @@ class AsyncQuorateClient:
     ) -> Coroutine[Any, Any, Any]:
         """See QuorateClient.run."""
         seconds = to_limit(wait_timeout, "wait_timeout")
-        return self._run(PreparedTask(expand_submit(name, input, options)), seconds)
+        return self._run(self.submit(name, input, **options), seconds)
 
-    async def _run(self, prepared: PreparedTask, seconds: float | None) -> Any:
-        id = (await self._submit(prepared)).id
+    async def _run(self, submitting: Coroutine[Any, Any, Submitted], seconds: float | None) -> Any:
+        id = (await submitting).id
         began = time.monotonic()
 
         task = await self._wait(id, seconds, began)

@@ -11,9 +11,8 @@ export function prepareTask<Task extends object>(task: Task, compression: Compre
   const given = task as TaskRequest;
   const serialized = withPayload(given, compression);
   // PERF: serializing an input has copied the task and its `run` already.
-  return (
-    serialized?.run === given?.run ? copyRequest(serialized) : copyOptions(serialized)
-  ) as Task;
+  const isCopied = serialized !== given && serialized.run !== given.run;
+  return (isCopied ? copyOptions(serialized) : copyRequest(serialized)) as Task;
 }
 
 /** Throws or rejects if a worker would reject the input of the task. */

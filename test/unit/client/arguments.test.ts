@@ -450,6 +450,18 @@ t.test('the builder of a workflow does not send what a hidden toJSON leaves out'
   await t.rejects(flow.submit(), { name: 'InvalidInputError' });
 });
 
+t.test('a frozen task may compute its run in a getter', async (t) => {
+  await using client = createClient();
+  const task = {
+    id: 'a',
+    labels: { a: 'b' },
+    get run() {
+      return { type: 'exec' as const, argv: ['ls'] };
+    },
+  };
+  await t.resolves(client.submit(Object.freeze(task)));
+});
+
 t.test('raw JSON stays raw in a copy', async (t) => {
   const value = { price: JSON.rawJSON('1.10') };
   t.equal(JSON.stringify(copyValue(value)), '{"price":1.10}');

@@ -118,6 +118,26 @@ t.test('retention asks for no erasure, and leaves a retained log alone', async (
   t.same(await listDeletedLogs(true), [1]);
 });
 
+t.test('the log of a deleted task goes, although a new task has taken its id', async (t) => {
+  const { call, report, failOver } = await openStory({ limits: { retryWindowMs: 0 } });
+  const listDeleted = async (...epochs: number[]) => {
+    const logs = epochs.map((epoch) => ({ taskId: 'a', epoch, isRetained: false }));
+    return (await call('findDeletedLogs', { params: { id: 'n' }, body: { logs } })).epochs;
+  };
+  await call('submitTask', { body: { id: 'a', run } });
+  await report('a', 'succeeded');
+  await call('deleteTask', { params: { id: 'a' } });
+
+  await call('submitTask', { body: { id: 'a', run, maxAttempts: 1, delay: '1h' } });
+  t.same(await listDeleted(1), [1], 'before its first attempt');
+  await call('updateTask', { params: { id: 'a' }, body: { runAt: 'now' } });
+  await report('a', 'failed');
+  await call('retryTask', { params: { id: 'a' }, body: {} });
+  await report('a', 'succeeded');
+  await failOver();
+  t.same(await listDeleted(1, 2, 3), [1], 'its own logs stay');
+});
+
 t.test('a purge by a user asks for an erasure, which a new leader still knows', async (t) => {
   const { call, failOver, getRemovals, listDeletedLogs } = await openWithTasks();
   await call('purgeTasks', { body: { olderThan: 0 } });

@@ -9,9 +9,12 @@ import type { StoredLogRef } from '../../../../protocol/schemas/logs.ts';
 import { requireOwnNode } from '../../../shared/roles.ts';
 import { implement } from '../../api.ts';
 import type { HandlersOptions } from '../options.ts';
+import { getStoredLogs } from '../tasks/log-chunks.ts';
 
-export const deletedLogHandlers = ({ replica }: HandlersOptions) =>
-  implement({
+export function deletedLogHandlers(options: HandlersOptions) {
+  const { replica } = options;
+
+  return implement({
     findDeletedLogs: async ({ params, body }, { caller = null }) => {
       requireOwnNode(caller, params.id);
       await replica.read();
@@ -25,8 +28,16 @@ export const deletedLogHandlers = ({ replica }: HandlersOptions) =>
         // has asked to keep, unless the list may have lost the task.
         if (isRetained && listed.length < MAX_DELETED_LOGS) return false;
         const task = findTask(replica.state, taskId(id), replica.finished);
-        return task === null || !canSee(scopeOf(caller), task);
+        if (task === null || !canSee(scopeOf(caller), task)) return true;
+
+        // A new task may have taken the id. No reader can reach a log before a task's first epoch.
+        const [firstAttempt] = task.status.attempts;
+        const [firstLog] = getStoredLogs(options, task);
+        return [firstAttempt, firstLog].every(
+          (first) => first === undefined || epoch < first.epoch,
+        );
       };
       return { deletedRevision, epochs: body.logs.filter(isDeleted).map(({ epoch }) => epoch) };
     },
   });
+}

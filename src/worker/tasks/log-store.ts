@@ -119,7 +119,7 @@ export class LogStore implements OutputStoreFactory {
       if (!isRetained(entry) && !succeeded.has(epoch)) this.#markUnsuccessful(epoch);
     }
 
-    for (const epoch of succeeded) {
+    for (const epoch of [...succeeded].sort((a, b) => a - b)) {
       const entry = this.#entries.get(epoch);
       if (entry === undefined) this.#setSuccessMark(epoch, false);
       else if (!isRetained(entry)) this.#move(entry, this.#successes);
@@ -288,33 +288,41 @@ export class LogStore implements OutputStoreFactory {
     while (this.bytes + bytes > this.#maxBytes) this.#freeSome();
   }
 
-  /**
-   * Drops the oldest part of one log. That is the largest running log, if it is larger than all
-   * finished logs of its pool together, and otherwise the oldest finished log. The store must not
-   * be empty.
-   *
-   * PERF: this does not iterate over the finished logs, of which 1 GiB holds a quarter of a
-   * million.
-   */
+  /** Drops the oldest part of one log. The store must not be empty. */
   #freeSome(): void {
-    const pool = this.#choosePoolToShrink();
-
-    const running = [...this.#running].filter((entry) => pool.entries.has(entry));
-    const [largest] = running.sort((a, b) => b.log.bytes - a.log.bytes);
-    const finishedBytes = pool.bytes - sumBytes(running);
-    const outweighsFinished = largest !== undefined && largest.log.bytes > finishedBytes;
-    const { epoch, log, finishedAt } = outweighsFinished
-      ? largest
-      : (findOldestFinished(pool) as Entry);
-
+    const { epoch, log, pool, finishedAt } = this.#chooseLogToShrink();
     pool.bytes -= log.dropOldest();
     if (log.bytes === 0 && finishedAt !== null) this.#remove(epoch);
   }
 
-  #choosePoolToShrink(): Pool {
-    if (this.#successes.entries.size > 0) return this.#successes;
-    const areRetainedOverShare = this.#retained.bytes > this.#maxBytes * RETAINED_SHARE;
-    return areRetainedOverShare || this.#others.bytes === 0 ? this.#retained : this.#others;
+  /**
+   * A success goes first, unless it has just ended. Then `quorate run` may still be printing it, so
+   * it competes like any other log, and only takes the place of a failure.
+   *
+   * Within a pool, the choice is the largest running log, if it is larger than all finished logs
+   * together, and otherwise the oldest finished log.
+   *
+   * PERF: this does not iterate over the finished logs, of which 1 GiB holds a quarter of a
+   * million.
+   */
+  #chooseLogToShrink(): Entry {
+    const [success] = this.#successes.entries;
+    if (success?.finishedAt != null && success.finishedAt + MIN_RETENTION_MS <= this.clock.nowMs())
+      return success;
+
+    const retainedBytes = this.#retained.bytes;
+    const shrinksRetained =
+      retainedBytes > this.#maxBytes * RETAINED_SHARE || retainedBytes === this.bytes;
+    const pool = shrinksRetained ? this.#retained : this.#others;
+
+    const running = [...this.#running].filter((entry) => entry.pool === pool);
+    const [largest] = running.sort((a, b) => b.log.bytes - a.log.bytes);
+    const competingBytes = shrinksRetained ? retainedBytes : this.bytes - retainedBytes;
+    if (largest !== undefined && largest.log.bytes > competingBytes - sumBytes(running))
+      return largest;
+
+    if (success !== undefined && !shrinksRetained) return success;
+    return findOldestFinished(pool) as Entry;
   }
 
   #getKeptMs({ epoch, pool, retentionMs }: Entry): number {

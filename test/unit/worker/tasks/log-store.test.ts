@@ -42,7 +42,7 @@ function openStore(t: Test, directory: string) {
     log.end();
     logs.markFinished(epoch, how);
   };
-  return { clock, write, listEpochs: () => logs.list().map(({ epoch }) => epoch) };
+  return { logs, clock, write, listEpochs: () => logs.list().map(({ epoch }) => epoch) };
 }
 
 t.test('the log of a success is kept for seven days, unless its task says otherwise', async (t) => {
@@ -70,4 +70,37 @@ t.test('the logs of successes go first when room is short', async (t) => {
   write(6, 'truncated', DAY_MS);
   write(7, 'unsuccessful');
   t.same(listEpochs(), [1, 6, 7]);
+});
+
+t.test('a service that fills the store leaves the reader of a success a minute', async (t) => {
+  for (const logRetention of [0, DAY_MS]) {
+    const { logs, clock, listEpochs } = openStore(t, t.testdir());
+    const service = logs.open({ taskId: 'service', epoch: 1, logRetention } as never);
+    const fillStore = (): void => {
+      for (let count = 0; count < 110; count++) service.append('stdout', Buffer.alloc(10_000));
+    };
+    fillStore();
+
+    const job = logs.open({ taskId: 'job', epoch: 2, logRetention: 0 } as never);
+    job.append('stdout', Buffer.alloc(100_000));
+    job.end();
+    logs.markFinished(2, 'truncated');
+    fillStore();
+    t.same(listEpochs(), [1, 2]);
+
+    await clock.advance(60_000);
+    fillStore();
+    t.same(listEpochs(), [1]);
+    service.end();
+  }
+});
+
+t.test('the oldest success goes first after a restart too', async (t) => {
+  const directory = t.testdir();
+  const first = openStore(t, directory);
+  for (const epoch of [9, 10, 11]) first.write(epoch, 'truncated');
+
+  const restarted = openStore(t, directory);
+  restarted.write(12, 'truncated');
+  t.same(restarted.listEpochs(), [10, 11, 12]);
 });

@@ -11,17 +11,23 @@ const BLANK = '…';
 const MAX_CHARS = 1000;
 const MAX_WORDS = 24;
 
-/** A number from 400 to 599, unless it is part of an id or a quantity, as in `500 ms`. */
-const STATUS = String.raw`([45]\d\d)(?![\w/-]|[.,]\d| ?(?:ms|s|[kmg]?i?b|bytes|rows|items|records)\b)`;
+/** The number before this is not part of an id or a quantity, as in `500 ms`. */
+const STANDS_ALONE = String.raw`(?![\w/-]|[.,]\d| ?(?:ms|s|[kmg]?i?b|bytes|rows|items|records)\b)`;
+const STATUS = String.raw`([45]\d\d)${STANDS_ALONE}`;
+/**
+ * The middle digit of a mail or FTP server's status is at most 5, unlike in the ports 465 and 587. In
+ * a reply of several lines, a hyphen follows the status.
+ */
+const REPLY = String.raw`([45][0-5]\d)(?:-[a-z]|${STANDS_ALONE})`;
 const STATUS_PATTERNS = [
   // status code 503, responded with 429
   String.raw`\b(?:http(?:/[\d.]+)?|status(?:[ _]?code)?|code|error|responded|response|replied|answered|returned|received|got|failed)(?: with| was| an?)?["':= ([]{1,3}${STATUS}`,
-  // SMTP 421 try later, SMTPError: 550, FTP server said: 530. In `smtp:587`, the number is a port.
-  String.raw`\b(?:e?smtp[a-z]*|lmtp|ftps?)(?!:\d)(?: (?:server|reply|replies|said|says))*["':= ([]{1,3}${STATUS}`,
+  // SMTP 421 try later, SMTPError: 550, FTP server said: 530
+  String.raw`\b(?:e?smtp[a-z]*|lmtp|ftps?)(?: (?:server|reply|replies|said|says))*["':= ([]{1,3}${REPLY}`,
   // refused: 550-5.1.1 no such user. The second number is a mail server's enhanced status code.
   String.raw`\b([45]\d\d)[ -]#?[45]\.\d{1,3}\.\d{1,3}\b`,
-  // Invalid login: 535 wrong password, from Nodemailer
-  String.raw`\b(?:invalid login|recipients were rejected): ([45]\d\d)[ -]`,
+  // Invalid login: 535 wrong password, Message failed: 550-spam, from Nodemailer
+  String.raw`\b(?:invalid login|recipients were rejected|(?:message|command) failed): ${REPLY}`,
   // (421, b'try later'), from Python's smtplib
   String.raw`\(([45]\d\d), b['"]`,
   // GET /orders -> 404

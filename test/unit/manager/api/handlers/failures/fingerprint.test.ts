@@ -140,6 +140,8 @@ t.test('a number is a status only where the message says so', async (t) => {
   for (const text of [
     'SMTP 421 try later',
     'smtp: 421 try later',
+    'SMTP 421-try later',
+    'Message failed: 421-Too many messages',
     'SMTPError: 421 try later',
     'Invalid login: 421 try later',
     "Can't send mail - all recipients were rejected: 421 try later",
@@ -154,6 +156,9 @@ t.test('a number is a status only where the message says so', async (t) => {
     'SMTP timeout after 500 ms',
     'smtp.example.com:587 is down',
     'connect ECONNREFUSED smtp:587',
+    'no greeting (smtpPort=587)',
+    'no handshake with SMTPS 465',
+    'SMTP 500-600 recipients',
     'failed with 500 rows',
     'code 4040',
     'Conflict of names',

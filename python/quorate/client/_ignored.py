@@ -11,6 +11,8 @@ from typing import NamedTuple
 # The parts of a pattern: ** as a whole name, an escape, a class such as [a-z], or a character.
 _TOKEN = re.compile(r"(?<![^/])\*\*(?:/|$)|\\.|\[[!^]?\]?[^\]]*\]|.")
 _WILDCARDS = {"**/": "(?:.*/)?", "**": ".*", "*": "[^/]*", "?": "[^/]"}
+# With these, git would take the folder for the top of the repository, and miss the rules above it.
+_HOOK_VARIABLES = ("GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE")
 
 
 class _Pattern(NamedTuple):
@@ -57,8 +59,9 @@ def _is_repository(directory: Path) -> bool:
 
 def _ask_git(directory: Path) -> set[Path] | None:
     command = ["git", "ls-files", "-z", "--others", "--ignored", "--exclude-standard", "--directory"]
+    env = {name: value for name, value in os.environ.items() if name not in _HOOK_VARIABLES}
     try:
-        output = subprocess.run(command, cwd=directory, capture_output=True, check=True).stdout
+        output = subprocess.run(command, cwd=directory, env=env, capture_output=True, check=True).stdout
     except (OSError, subprocess.CalledProcessError):
         return None
 

@@ -40,8 +40,17 @@ export async function loadIgnoreRules(directory: string, top = directory): Promi
 /** Returns the ignored paths, or null if git cannot tell. */
 async function askGit(directory: string): Promise<Set<string> | null> {
   const args = ['ls-files', '-z', '--others', '--ignored', '--exclude-standard', '--directory'];
+  // A hook of git gets these variables. With them, git would take `directory` for the top of the
+  // repository, and miss the rules above it.
+  const env = {
+    ...process.env,
+    GIT_DIR: undefined,
+    GIT_WORK_TREE: undefined,
+    GIT_INDEX_FILE: undefined,
+  };
   const response = await promisify(execFile)('git', args, {
     cwd: directory,
+    env,
     maxBuffer: 256 << 20,
   }).catch(() => null);
 

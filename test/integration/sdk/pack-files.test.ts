@@ -81,6 +81,19 @@ for (const [name, pack, options] of [
     t.ok((await listFiles(await pack(root, '.'))).includes('a.log'), 'git tracks it');
   });
 
+  t.test(
+    `${name} leaves out what git ignores, also in a hook of git`,
+    { ...options },
+    async (t) => {
+      const root = createFolder(t, { '.gitignore': '*.key', 'lib/a.key': '', 'lib/main.py': '' });
+      execFileSync('git', ['init', '-q'], { cwd: root });
+      process.env['GIT_DIR'] = join(root, '.git');
+      t.teardown(() => delete process.env['GIT_DIR']);
+
+      t.same(await listFiles(await pack(root, 'lib')), ['lib/main.py']);
+    },
+  );
+
   t.test(`${name} packs equal files into an equal archive`, { ...options }, async (t) => {
     const files = { a: 'a', 'b/c': randomBytes(100_000) };
     const [first, second] = [createFolder(t, files), createFolder(t, files)];

@@ -31,7 +31,15 @@ export const PAUSE_GROUP: GroupAction = {
 
 export const RESUME_GROUP: GroupAction = {
   help: 'end the pause or the postponement of only this group',
-  act: (client, queue, group) => client.queues.resumeGroup(queue, group),
+  async act(client, queue, group) {
+    const resumed = await client.queues.resumeGroup(queue, group);
+    const { code, limitedBy } = resumed.bottleneck ?? {};
+    if (code === 'paused' && limitedBy !== undefined)
+      printStderr(
+        `warning: this group is still paused in the shared queue ${limitedBy}. To resume it in all queues that share that limit, run ${formatResume(limitedBy, group)}`,
+      );
+    return resumed;
+  },
 };
 
 const GROUP_FLAGS = ['--group', '--concurrency', '--rate-limit'];

@@ -117,7 +117,10 @@ t.test('resume names the paused queue whose limit still holds the tasks back', a
   t.match(await resume(), { code: 0, stdout }, 'without tasks');
   await client.submit('receipt', null, { queue: 'receipts', group: 'acme' });
   t.match(await resume(), { code: 0, stdout });
-  t.match(await resume('--group', 'acme'), { stdout: /^held back by +queue ses is paused$/m });
+  t.match(await resume('--group', 'acme'), {
+    stdout: /^held back by +queue ses is paused$/m,
+    stderr: '',
+  });
 
   t.match(await cluster.cli('queues', 'ses'), {
     stdout:
@@ -125,7 +128,10 @@ t.test('resume names the paused queue whose limit still holds the tasks back', a
   });
   const paused = await cluster.cli('queues', 'pause', 'ses', '--group', 'acme');
   t.match(paused, { code: 0, stdout: /^backlog +1$/m, stderr: '' });
-  t.match(await resume('--group', 'acme'), { stdout: /^state +paused in queue ses$/m });
+  t.match(await resume('--group', 'acme'), {
+    stdout: /^state +paused in queue ses$/m,
+    stderr: /still paused.*quorate queues resume ses --group acme\n$/,
+  });
 });
 
 t.test('lists have pages, and metrics have bounded labels', async (t) => {

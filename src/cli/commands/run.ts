@@ -19,12 +19,12 @@ import { claimOutputDir, createOutputDirOption } from '../lib/output-dir/flags.t
 import { addTaskOptions, buildTaskRequest, type TaskFlags } from '../lib/tasks/flags.ts';
 import { type FollowFlags, isStdoutData, isUnreachable, JobFollower } from '../lib/tasks/follow.ts';
 import { Interruption } from '../lib/tasks/interruption.ts';
+import { withSentFiles } from '../lib/tasks/send.ts';
 import {
   explainUnreadableStdin,
+  guardStdin,
   submitWithStdinFallback,
-  withSentFiles,
-  withUnreadableStdin,
-} from '../lib/tasks/send.ts';
+} from '../lib/tasks/unsent-stdin.ts';
 import { isWorkflowFile, readWorkflowFile } from '../lib/workflows/file.ts';
 
 interface Flags extends ClusterFlags, TaskFlags, FollowFlags {
@@ -68,7 +68,8 @@ export const command = (): Command =>
     .action(run);
 
 async function run(argv: string[], flags: Flags): Promise<void> {
-  const { request, file } = await readRequest(argv, flags);
+  const { request: given, file } = await readRequest(argv, flags);
+  const request = guardStdin(given, flags, { waits: true });
   // With `own`, a failure to write to stdout does not change the exit code.
   continueOnOutputError(
     shell`'quorate logs ${request.id}' shows what it printed`,
@@ -96,7 +97,7 @@ async function run(argv: string[], flags: Flags): Promise<void> {
   const [program = ''] = argv;
   if (CANNOT_START_CODES.includes(exitCode) && isWorkflowFile(program))
     printStderr(`if ${program} is a workflow, write: ${shell`quorate run --file ${program}`}`);
-  if ('run' in request) explainUnreadableStdin(request, exitCode);
+  explainUnreadableStdin(request, exitCode);
   if (exitCode !== EXIT.ok) throw new ExitError(exitCode);
 }
 
@@ -105,7 +106,7 @@ async function readRequest(argv: string[], flags: Flags) {
   const taskFlags = { ...flags, maxAttempts: flags['maxAttempts'] ?? String(ATTEMPTS) };
   if (flags.file === undefined) {
     const request = buildTaskRequest(taskFlags, argv, uuidv7, 'run');
-    return { request: withUnreadableStdin(await withSentFiles(request, flags)), file: null };
+    return { request: await withSentFiles(request, flags), file: null };
   }
 
   const { workflow, file } = await readWorkflowFile(flags.file, taskFlags, argv);
@@ -169,7 +170,7 @@ class ForegroundRun {
     const body = { ...this.#request, callerId: uuidv7() };
     const response =
       'tasks' in body
-        ? client.workflows.submit(body)
+        ? submitWithStdinFallback(body, (workflow) => client.workflows.submit(workflow))
         : submitWithStdinFallback(body, (task) => client.submit(task));
     const submitted = await Promise.race([response, interruption.aborted]);
 

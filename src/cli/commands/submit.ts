@@ -39,13 +39,13 @@ import {
   type TaskFlags,
   taskDefaults,
 } from '../lib/tasks/flags.ts';
+import { withSentFiles } from '../lib/tasks/send.ts';
+import { type IdentifiedRequest, parseTaskLine, readLines } from '../lib/tasks/submit-file.ts';
 import {
   explainUnreadableStdin,
+  guardStdin,
   submitWithStdinFallback,
-  withSentFiles,
-  withUnreadableStdin,
-} from '../lib/tasks/send.ts';
-import { type IdentifiedRequest, parseTaskLine, readLines } from '../lib/tasks/submit-file.ts';
+} from '../lib/tasks/unsent-stdin.ts';
 import { ProgressBar } from '../lib/text/progress-bar.ts';
 import { isWorkflowFile, readWorkflowFile } from '../lib/workflows/file.ts';
 import { followWorkflow } from '../lib/workflows/progress.ts';
@@ -114,8 +114,7 @@ const formatFinalState = ({ id, state }: { id: string; state: string }): string 
   `${id}  ${colorizeState(state)}`;
 
 async function submitOne(given: IdentifiedRequest, flags: Flags): Promise<void> {
-  // Without --wait, nobody would be told that a failure calls for --stdin.
-  const request = flags.wait === true ? withUnreadableStdin(given) : given;
+  const request = guardStdin(given, flags, { waits: flags.wait === true });
 
   await withClient(flags, async (client) => {
     const result = await submitWithStdinFallback(request, (task) => client.submit(task));
@@ -133,19 +132,23 @@ async function submitOne(given: IdentifiedRequest, flags: Flags): Promise<void> 
 
     printResult(flags, task, formatFinalState);
     if (task.state !== 'succeeded') throw new ExitError(EXIT.failed);
-  }).catch((error: unknown) => {
-    if (error instanceof ExitError) explainUnreadableStdin(request, EXIT.failed);
-    throw error;
-  });
+  }).catch((error: unknown) => explainAndThrow(request, error));
 }
 
-async function submitWorkflow(workflow: WorkflowRequest, flags: Flags): Promise<void> {
+function explainAndThrow(job: IdentifiedRequest | WorkflowRequest, error: unknown): never {
+  if (error instanceof ExitError) explainUnreadableStdin(job, EXIT.failed);
+  throw error;
+}
+
+async function submitWorkflow(given: WorkflowRequest, flags: Flags): Promise<void> {
+  const request = guardStdin({ id: uuidv7(), ...given }, flags, { waits: flags.wait === true });
+
   await withClient(flags, async (client) => {
-    const view = await client.workflows.submit({ id: uuidv7(), ...workflow });
+    const view = await submitWithStdinFallback(request, (flow) => client.workflows.submit(flow));
     continueOnOutputError(`workflow ${view.id} was submitted`);
     if (flags.wait === true) await waitForWorkflow(client, view.id, flags);
     else printResult(flags, view, view.id);
-  });
+  }).catch((error: unknown) => explainAndThrow(request, error));
 }
 
 async function waitForWorkflow(client: Client, id: string, { json = false }: Flags): Promise<void> {

@@ -66,6 +66,38 @@ t.test('programs', async (t) => {
 
   t.match(await sh('echo hi | quorate submit --wait -- gzip'), { code: 1, stderr: /--stdin/ });
 
+  await t.test(
+    'input that is not sent fails a workflow, and a task that nobody awaits',
+    async (t) => {
+      writeFileSync(join(cwd, 'lib/zip.yaml'), 'tasks: [{id: a, run: gzip, maxAttempts: 1}]');
+      t.match(await sh('quorate run --id zip --file lib/zip.yaml <job.sh'), {
+        code: 1,
+        stderr: /stdin is not sent.*Bad file descriptor.*--send, or add <\/dev\/null/s,
+      });
+      t.match(await sh('quorate submit --id zip --file lib/zip.yaml'), {
+        stderr: /zip was submitted before and has failed/,
+      });
+      t.match(await sh('echo hi | quorate submit --wait --file lib/zip.yaml'), {
+        code: 1,
+        stderr: /--send/,
+      });
+      t.match(await sh('quorate run --stdin --file lib/zip.yaml'), { code: 2, stderr: /--send/ });
+
+      await sh('quorate submit --id unwatched --max-attempts 1 -- gzip <job.sh');
+      t.match(await cluster.client.waitFor('unwatched'), { state: 'failed' });
+    },
+  );
+
+  await t.test('a program reads an empty input if ours is empty, or used up', async (t) => {
+    const empty = { code: 0, stdout: /\b0\n$/, stderr: '' };
+    t.match(await sh('quorate run -q -- wc -c <lib/data.copy'), empty);
+    t.match(await sh('seq 1 | quorate run -q --each-line - -- wc -c'), empty);
+    t.match(await sh("echo 'tasks: [{id: a, run: wc -c}]' | quorate run -q --file -"), empty);
+
+    await sh(': | quorate submit --id cron -- wc -c');
+    t.match(await cluster.client.waitFor('cron'), { state: 'succeeded' });
+  });
+
   await t.test('a repeated sweep, whose elements are synced before they appear', async (t) => {
     const bin = temporary(t);
     const probe = `#!/bin/sh\nls "$2" >>${bin}/named; cat "$2"/.partial-*/stdout >>${bin}/written\n`;
@@ -116,12 +148,15 @@ t.test('without a supervisor, and before the upgrade is finished', async (t) => 
   const managers = [cluster.addressOf(1)];
   const options = { nodeId: 'w', dataDir: null, exec: true, isolation: 'group' } as const;
   await cluster.closing(new Worker({ managers, ...options })).start();
-  const { sh } = createProject(t, managers);
+  const { cwd, sh } = createProject(t, managers);
 
   t.match(await sh('echo hi | quorate run --stdin -- cat'), { code: 0, stdout: 'hi\n' });
   t.match(await sh('echo hi | quorate run -- cat'), { code: 1 });
   await cluster.lowerVersion({ number: 11, release: '0.14.0', next: null });
   t.match(await sh('echo hi | quorate run -- cat'), { code: 0, stdout: '' });
+  writeFileSync(join(cwd, 'cat.yaml'), 'tasks: [{id: a, run: cat}]');
+  for (const command of ['run', 'submit --wait'])
+    t.match(await sh(`echo hi | quorate ${command} --file cat.yaml`), { code: 0 }, command);
 });
 
 t.test('containers', { skip: PrivateEngine.missing() ?? false }, async (t) => {

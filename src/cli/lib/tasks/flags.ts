@@ -168,7 +168,10 @@ export function rejectSingleTaskFlags(
   otherNames: readonly string[],
   place: string,
 ): void {
-  const named = [...otherNames, 'handler', 'input', 'cwd', 'image', 'stdin'].map((key) => ({
+  if (flags.stdin === true)
+    throw new UsageError('--stdin is for one task or array: with --file, send a file with --send');
+
+  const named = [...otherNames, 'handler', 'input', 'cwd', 'image'].map((key) => ({
     name: `--${key}`,
     key,
   }));

@@ -5,15 +5,16 @@ import { dirname, resolve } from 'node:path';
 import type { Command } from 'commander';
 import type { ArchiveRequest } from '../../../client/files/pack.ts';
 import { type Fields, isFields } from '../../../client/short-forms.ts';
-import { withoutUnreadableStdin } from '../../../model/tasks/archive.ts';
+import { formatFirst } from '../../../model/text/counts.ts';
 import { type FieldPath, QuorateError } from '../../../protocol/errors.ts';
 import type { TaskRequest } from '../../../protocol/schemas/tasks.ts';
-import { EXIT, UsageError } from '../../../terminal/exit.ts';
+import { UsageError } from '../../../terminal/exit.ts';
 import { printStderr } from '../../../terminal/output.ts';
 import { sanitize } from '../../../terminal/text.ts';
 import { collect } from '../command.ts';
 import type { DefinitionFile } from '../config/definition-file.ts';
 import type { FlagValues } from '../flags/from-options.ts';
+import { isStdinPath } from './unsent-stdin.ts';
 
 export interface SendFlags extends FlagValues {
   send?: string[];
@@ -33,10 +34,6 @@ export const addSendOptions = (command: Command): Command =>
     )
     .option('--stdin', "send our stdin as the command's stdin, within the same limit as --send");
 
-function printNotice({ quiet }: FlagValues, text: string): void {
-  if (quiet !== true) printStderr(text);
-}
-
 async function pack(request: ArchiveRequest, flags: FlagValues): Promise<string> {
   if (request.paths.includes('')) throw new UsageError('--send is empty: name a path, such as .');
   // A repeated command finds the output folder of the first, and must send the same archive.
@@ -48,10 +45,9 @@ async function pack(request: ArchiveRequest, flags: FlagValues): Promise<string>
   const { buildArchive } = await import('../../../client/files/pack.ts');
   const { archive, leftOut } = await buildArchive({ ...request, omitted });
 
-  const more = leftOut.length - MAX_NAMED_PATHS;
-  const names =
-    leftOut.slice(0, MAX_NAMED_PATHS).join(', ') + (more > 0 ? ` and ${more} more` : '');
-  if (leftOut.length > 0) printNotice(flags, `not sent, unless you name them: ${sanitize(names)}`);
+  const names = formatFirst(leftOut, MAX_NAMED_PATHS);
+  if (leftOut.length > 0 && flags['quiet'] !== true)
+    printStderr(`not sent, unless you name them: ${sanitize(names)}`);
   return archive;
 }
 
@@ -61,9 +57,8 @@ export async function withSentFiles<Request extends TaskRequest>(
   flags: SendFlags,
 ): Promise<Request> {
   const { send: paths = [], stdin: sendsStdin = false } = flags;
-  const isStdinTaken = flags['eachLine'] === '-';
-  if (sendsStdin && isStdinTaken) throw new UsageError('--each-line - and --stdin both read stdin');
-  if (!sendsStdin && !isStdinTaken) noteUnsentStdin(request, flags);
+  if (sendsStdin && isStdinPath(flags['eachLine']))
+    throw new UsageError('--each-line - and --stdin both read stdin');
   if (paths.length === 0 && !sendsStdin) return request;
   if (request.run.type === 'handler')
     throw new UsageError(
@@ -95,65 +90,6 @@ async function readStdin(): Promise<Buffer> {
       );
   }
   return Buffer.concat(chunks);
-}
-
-/** Stdin is only looked at. Reading it would take the lines of a loop with `while read`. */
-function inspectStdin(): 'content' | 'emptyFile' | 'pipe' | 'other' {
-  const stats = fstatSync(0);
-  if (stats.isFile()) return stats.size > 0 ? 'content' : 'emptyFile';
-  return stats.isFIFO() || stats.isSocket() ? 'pipe' : 'other';
-}
-
-/** Tells of input that the command may miss without failing. */
-function noteUnsentStdin({ run }: TaskRequest, flags: SendFlags): void {
-  if (run.type === 'handler') return;
-  const kind = inspectStdin();
-  // No engine can make a container's stdin unreadable, so the notice is all that its user gets.
-  if (kind === 'content' || (kind === 'pipe' && run.type === 'container'))
-    printNotice(flags, 'stdin is not sent: add --stdin if the command reads it');
-}
-
-/** `quorate run -- gzip < data` must fail, instead of compressing nothing. */
-export function withUnreadableStdin<Request extends TaskRequest>(request: Request): Request {
-  const { run } = request;
-  if (run.type !== 'exec' || run.stdin !== undefined || inspectStdin() === 'other') return request;
-  return { ...request, run: { ...run, stdin: 'unreadable' } };
-}
-
-/** Programs word the error of a read in many ways, so the hint follows each failure of their own. */
-export function explainUnreadableStdin({ run }: TaskRequest, exitCode: number): void {
-  const isOwnFailure =
-    exitCode !== EXIT.ok && exitCode !== EXIT.outputFailed && exitCode < EXIT.timedOut;
-  if (run.type === 'exec' && run.stdin === 'unreadable' && isOwnFailure)
-    printStderr('if the command has failed to read its stdin, send that with --stdin');
-}
-
-const isArchiveUnknown = (error: unknown): boolean =>
-  error instanceof QuorateError &&
-  error.path?.join() === 'archive' &&
-  error.reason?.startsWith('unknown field') === true;
-
-/** Until its upgrade is finished, a cluster refuses an unreadable stdin, and gets the task without. */
-export async function submitWithStdinFallback<Request extends TaskRequest, Result>(
-  request: Request,
-  submit: (request: Request) => Promise<Result>,
-): Promise<Result> {
-  try {
-    return await submit(request);
-  } catch (error) {
-    if (isArchiveUnknown(error))
-      throw new QuorateError(
-        'upgradeUnfinished',
-        '--send and --stdin need managers of 0.15.0 or later: upgrade the cluster',
-      );
-
-    const run = withoutUnreadableStdin(request.run);
-    // A manager of 0.14.0 does not know the field. Any other mistake is simply refused again.
-    const mayBeTooEarly =
-      error instanceof QuorateError && ['upgradeUnfinished', 'invalidRequest'].includes(error.code);
-    if (run === request.run || !mayBeTooEarly) throw error;
-    return submit({ ...request, run });
-  }
 }
 
 /**

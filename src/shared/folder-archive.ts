@@ -190,7 +190,6 @@ export interface UnpackOptions {
   readonly owner?: Owner | null;
   /** The modification time of the files. Default: now. */
   readonly time?: Date;
-  readonly signal?: AbortSignal;
 }
 
 /**
@@ -203,14 +202,12 @@ export interface UnpackOptions {
 export async function unpackFolder(
   entries: FolderEntries,
   directory: string,
-  { owner, time, signal }: UnpackOptions = {},
+  { owner, time }: UnpackOptions = {},
 ): Promise<Map<string, number>> {
   const sizes = new Map<string, number>();
   let writes = 0;
-  const pace = (): Promise<void> | undefined => {
-    signal?.throwIfAborted();
-    return ++writes % WRITES_PER_TURN === 0 ? nextTurn() : undefined;
-  };
+  const pace = (): Promise<void> | undefined =>
+    ++writes % WRITES_PER_TURN === 0 ? nextTurn() : undefined;
 
   for await (const entry of withParents(entries)) {
     await pace();

@@ -13,7 +13,7 @@ import { splitPattern } from '../../model/options/collect.ts';
 import type { Assignment } from '../../protocol/schemas/workers.ts';
 import { ENTRY_TIME, type FolderEntries } from '../../shared/folder-archive.ts';
 import { codedFailure, type ExecutionOutcome, type ExecutorHooks } from './executor.ts';
-import { isAsSent, type SentSizes } from './work-directory.ts';
+import type { SentSizes } from './work-directory.ts';
 
 const ANY_FOLDERS = '**';
 
@@ -93,7 +93,7 @@ export class FileSelection {
 
     const stats = await stat();
     if (stats.mtime.getTime() !== ENTRY_TIME.getTime()) return false;
-    return isAsSent(sizes ?? (await this.#listSent()).sizes, sentPath, stats);
+    return (sizes ?? (await this.#listSent()).sizes).get(sentPath) === stats.size;
   }
 
   /** Throws if a pattern asks for this symbolic link, or for something behind it. */

@@ -7,7 +7,6 @@
  */
 
 import { STDIN_ENTRY } from '../../model/tasks/archive.ts';
-import { ENTRY_TIME } from '../../shared/folder-archive.ts';
 
 /** The name of the working directory in a program's scratch directory. */
 export const WORK_DIRECTORY = 'work';
@@ -17,10 +16,3 @@ export const MISSING_STDIN = `its archive has no file ${STDIN_ENTRY} for stdin`;
 
 /** The size of each file that was sent, by its path in the working directory. */
 export type SentSizes = ReadonlyMap<string, number>;
-
-/** Whether this file of the working directory was sent, and has not been rewritten since. */
-export const isAsSent = (
-  sent: SentSizes,
-  path: string,
-  { size, mtime }: { readonly size: number; readonly mtime: Date },
-): boolean => sent.get(path) === size && mtime.getTime() === ENTRY_TIME.getTime();

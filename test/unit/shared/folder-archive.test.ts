@@ -21,7 +21,7 @@ import {
   unpackFolder,
 } from '../../../src/shared/folder-archive.ts';
 import { type NewEntry, packArchive } from '../../../src/shared/tar.ts';
-import { isAsSent } from '../../../src/worker/executors/work-directory.ts';
+import { FileSelection } from '../../../src/worker/executors/collect.ts';
 import t from '../../support/exact-tap.ts';
 
 const LONG_NAME = `lib/${'ü'.repeat(120)}`;
@@ -62,10 +62,12 @@ t.test('a folder arrives with its links and executable bits', async (t) => {
 
     const script = join(target, 'run.sh');
     t.equal(statSync(script).mode & 0o100, 0o100);
-    t.ok(isAsSent(sent, 'run.sh', statSync(script)));
-    t.notOk(isAsSent(sent, 'copy.sh', statSync(script)), 'a copy with the same time is new');
+    const selection = new FileSelection(['.'], { readSent: undefined, cwd: '', sizes: sent });
+    const isOutput = (path: string) => selection.selectFile(path, async () => statSync(script));
+    t.notOk(await isOutput('run.sh'));
+    t.ok(await isOutput('copy.sh'), 'a copy with the same time is new');
     writeFileSync(script, 'echo');
-    t.notOk(isAsSent(sent, 'run.sh', statSync(script)), 'and so is a file that was written again');
+    t.ok(await isOutput('run.sh'), 'and so is a file that was written again');
   }
 });
 

@@ -1,4 +1,4 @@
-import { submitWithStdinFallback } from '../../../../../src/cli/lib/tasks/send.ts';
+import { submitWithStdinFallback } from '../../../../../src/cli/lib/tasks/unsent-stdin.ts';
 import { fieldError } from '../../../../../src/protocol/errors.ts';
 import t from '../../../../support/exact-tap.ts';
 

@@ -27,6 +27,7 @@ import { parseId } from '../lib/flags/parse.ts';
 import { refuseFlags } from '../lib/flags/unused-flags.ts';
 import { addTaskOptions, buildTaskRequest, type TaskFlags } from '../lib/tasks/flags.ts';
 import { withSentFiles } from '../lib/tasks/send.ts';
+import { noteUnsentStdin } from '../lib/tasks/unsent-stdin.ts';
 import { formatRun } from '../lib/text/describe.ts';
 import { column, formatFields, numberColumn } from '../lib/text/table.ts';
 import { readWorkflowFile } from '../lib/workflows/file.ts';
@@ -162,6 +163,7 @@ async function upsertSchedule(
       buildTaskRequest(flags, argv, () => ''),
       flags,
     ));
+  noteUnsentStdin(work, flags);
 
   await withClient(flags, async (client) => {
     const schedule = await client.schedules

@@ -126,7 +126,10 @@ t.test('programs', async (t) => {
     const { id } = await cluster.client.schedules.run('hourly');
     t.match(await cluster.client.waitFor(id), { state: 'succeeded' });
 
-    t.match(await sh('quorate schedules add daily --every 1d --send . -- ./job.sh'), { code: 0 });
+    t.match(await sh('quorate schedules add daily --every 1d --send . -- ./job.sh <job.sh'), {
+      code: 0,
+      stderr: /stdin is not sent/,
+    });
     const daily = await cluster.client.schedules.run('daily');
     t.match(await cluster.client.waitFor(daily.id), { result: { output: RegExp(CHECKSUM) } });
   });

@@ -43,6 +43,17 @@ function findUnsentStdin({ stdin, file, eachLine }: FlagValues): 'file' | 'pipe'
 const getAdvice = (job: Job): string =>
   'tasks' in job ? 'send a file with --send' : 'add --stdin';
 
+/** No engine can make a container's stdin unreadable, and some programs ignore a failed read. */
+export function noteUnsentStdin(job: Job, flags: FlagValues): void {
+  const unsent = findUnsentStdin(flags);
+  if (unsent === null || flags['quiet'] === true) return;
+
+  const mayMissInput = listRuns(job).some(
+    ({ type }) => type === 'container' || (type === 'exec' && unsent === 'file'),
+  );
+  if (mayMissInput) printStderr(`stdin is not sent: ${getAdvice(job)} if the command reads it`);
+}
+
 /**
  * Makes the stdin of the job's programs unreadable, if ours is not sent. A pipe counts only if this
  * command waits for the job, because otherwise nobody would be told why a program has failed.
@@ -52,17 +63,9 @@ export function guardStdin<Work extends Job>(
   flags: FlagValues,
   { waits }: { readonly waits: boolean },
 ): Work {
+  noteUnsentStdin(job, flags);
   const unsent = findUnsentStdin(flags);
-  if (unsent === null) return job;
-
-  // No engine can make a container's stdin unreadable, and some programs ignore a failed read.
-  const mayMissInput = listRuns(job).some(
-    ({ type }) => type === 'container' || (type === 'exec' && unsent === 'file'),
-  );
-  if (mayMissInput && flags['quiet'] !== true)
-    printStderr(`stdin is not sent: ${getAdvice(job)} if the command reads it`);
-
-  if (unsent === 'pipe' && !waits) return job;
+  if (unsent === null || (unsent === 'pipe' && !waits)) return job;
   return mapPrograms(job, (run) => ({ stdin: 'unreadable', ...run }));
 }
 

@@ -8,6 +8,8 @@
 
 import type { Command, ReportItem } from '../../../src/model/command.ts';
 import { nodeId, taskId } from '../../../src/model/ids.ts';
+import { RENAMED_STEP } from '../../../src/model/steps/renamed-steps.ts';
+import { EARLIER_UNDO_FAILED } from '../../../src/model/steps/undo.ts';
 import { must } from '../../../src/model/util/invariant.ts';
 import type { Rule } from '../../../src/model/versions.ts';
 import { item, submit } from '../../support/cluster/replicas.ts';
@@ -43,14 +45,11 @@ import { program, serving } from '../../support/services/definitions.ts';
 export const RULES_OUTSIDE_APPLY: Partial<Record<Rule, string>> = {
   // `apply` reads this rule only from a history's `rulesVersion`, which `taskRules` gates.
   exactValues: 'test/integration/cluster/task-rules.test.ts',
-  renamedSteps: 'test/integration/sdk/steps/renamed-steps.test.ts',
   sentArchives: 'test/integration/manager/api/archives.test.ts',
   declaredChunks: 'test/integration/sdk/steps/upgrades-and-failovers.test.ts',
   chunkMarks: 'test/integration/sdk/steps/upgrades-and-failovers.test.ts',
   irreversibleUndosFirst: 'test/integration/sdk/steps/upgrades-and-failovers.test.ts',
   undoOfIrreversibleSteps: 'test/integration/sdk/steps/upgrades-and-failovers.test.ts',
-  irreversibleAlone: 'test/integration/sdk/steps/upgrades-and-failovers.test.ts',
-  undoHeldByDescendants: 'test/integration/cluster/held-undos.test.ts',
   irreversibleSteps: 'test/integration/sdk/steps/irreversible.test.ts',
   longStepNames: 'test/unit/sdk/steps/long-names.test.ts',
   coveredImageVolumes: 'test/integration/services/image-volumes.test.ts',
@@ -106,6 +105,21 @@ const beginRefund = () =>
     .accepts(add(after(job('refund'), 'ship', 'ranAndFailed')))
     .end('ship', 'failed')
     .run('refund');
+
+/** The saga `a` of 0.14.0 has charged a card, and then performs `entries`. */
+function beginSaga(...entries: Entry[]): RetryStory {
+  const cluster = new RetryStory().start('a');
+  cluster.write('a', [UNDOABLE, ...entries], { rulesVersion: 11 });
+  return cluster;
+}
+
+/** A handler of 0.14.0 can throw an error with any name and code. */
+const failSaga = (error: { name: string; code: string }) =>
+  beginSaga().report('a', 'failed', {
+    error: 'no',
+    errors: [{ ...error, message: 'no' }],
+    nonRetryable: true,
+  });
 
 const PROGRAM = { type: 'exec', argv: ['false'], env: {}, cwd: null } as const;
 
@@ -291,6 +305,29 @@ export const RULE_STORIES: Partial<Record<Rule, Record<string, () => unknown>>> 
         .accepts(deleteTask('first'))
         .apply(retry('a')),
     program: () => failAfter({ ...job('a', {}, 'first'), run: PROGRAM }),
+  },
+
+  renamedSteps: {
+    ownError: () => failSaga(RENAMED_STEP),
+  },
+
+  irreversibleAlone: {
+    ownError: () => failSaga({ name: 'Error', code: EARLIER_UNDO_FAILED }),
+  },
+
+  undoHeldByDescendants: {
+    shipped: () =>
+      beginSaga(children('a', 'w'))
+        .run('w:0')
+        .append('w:0', { kind: 'irreversibleDone', name: 'ship' })
+        .end('w:0', 'succeeded')
+        .end('a', 'failed'),
+    outstanding: () =>
+      beginSaga(children('a', 'w'))
+        .run('w:0')
+        .append('w:0', UNDOABLE)
+        .accepts(force('w:0'))
+        .end('a', 'failed'),
   },
 
   manualRunCallers: {

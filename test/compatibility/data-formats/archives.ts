@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process';
-import { mkdirSync, readFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { VERSIONS } from '../../../src/model/versions.ts';
 import { temporary } from '../../support/e2e/cluster.ts';
@@ -8,11 +8,13 @@ import { packageRoot } from '../../support/package-root.ts';
 
 export const FIXTURES = join(packageRoot(), 'test/fixtures');
 
-/** The releases that must have a set. Only the changelog says whether the newest is finished. */
+/** The releases that must have a set, and the newest as soon as it has one. */
 export function listReleased(): string[] {
   const changelog = readFileSync(join(packageRoot(), 'CHANGELOG.md'), 'utf8');
   return VERSIONS.releases.filter(
-    (release) => !changelog.includes(`## ${release}\n\nNot released yet.`),
+    (release) =>
+      existsSync(join(FIXTURES, release)) ||
+      !changelog.includes(`## ${release}\n\nNot released yet.`),
   );
 }
 

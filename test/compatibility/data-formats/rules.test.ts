@@ -6,13 +6,13 @@ import { existsSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { QuorateClient } from '../../../src/client/index.ts';
 import { getNewestVersion, RULES, VERSIONS } from '../../../src/model/versions.ts';
-import { cli, startCli, temporary } from '../../support/e2e/cluster.ts';
-import t, { type Test } from '../../support/exact-tap.ts';
+import { cli, temporary } from '../../support/e2e/cluster.ts';
+import t from '../../support/exact-tap.ts';
 import { packageRoot } from '../../support/package-root.ts';
-import { freePorts } from '../../support/processes.ts';
 import { waitFor } from '../../support/wait.ts';
 import { FIXTURES, unpack } from './archives.ts';
 import { dumpDirectory } from './dump.ts';
+import { startManager } from './manager-process.ts';
 import { listRuleFixtures } from './rule-fixtures.ts';
 import { RULE_STORIES, RULES_OUTSIDE_APPLY } from './rule-stories.ts';
 
@@ -62,22 +62,6 @@ t.test('a salvage replays an old log under the old rule', async (t) => {
   const { state } = await readState(folder, 'new');
   t.same(Object.keys(state['tasks'] ?? {}), ['a']);
 });
-
-async function startManager(t: Test, name: string, directory: string, flags: string[] = []) {
-  const [port, peerPort] = await freePorts(2);
-  const address = `127.0.0.1:${port}`;
-  const listen = ['--listen', address, '--listen-peer', `127.0.0.1:${peerPort}`];
-  const manager = startCli(t, [
-    'manager',
-    '--name',
-    name,
-    '--data-dir',
-    directory,
-    ...listen,
-    ...flags,
-  ]);
-  return { ...manager, address };
-}
 
 t.test('a manager that joins after the upgrade replays the old log alike', async (t) => {
   const first = await startManager(t, 'm1', join(unpack(t, SECOND_TASK_FOR_A_KEY), 'stopped'));

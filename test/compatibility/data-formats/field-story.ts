@@ -17,11 +17,11 @@ import { waitUntil } from '../../support/wait.ts';
 const DAY = 86_400_000;
 
 /** The manager, and the functions with which story.ts plays its workers. */
-interface Stage {
+export interface Stage {
   readonly replica: Replica;
   propose(...commands: Command[]): Promise<void>;
   assign(node: string, id: string): Promise<void>;
-  report(node: string, id: string, state: 'running' | 'succeeded'): Promise<void>;
+  report(node: string, id: string, state: 'running' | 'succeeded' | 'failed'): Promise<void>;
 }
 
 /** Needs the service `migrated`, and the node `keeper` with its volume `shrunk`. */

@@ -5,8 +5,9 @@
  * The directories `stopped` and `killed` have the same state: the first in its records, and the
  * second only in its log. `recovered` and `restored` are the results of a recovery and a restore.
  *
- * `machines.tar.gz` has a killed agent and a killed worker (machine-story.ts), and `rules/` has a
- * short log for each story of a rule that the next release has brought.
+ * `machines.tar.gz` has a killed agent and a killed worker (machine-story.ts), `step-values.tar.gz`
+ * has every kind of value that a step can store, and `rules/` has a short log for each story of a
+ * rule that the next release has brought.
  */
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -20,10 +21,12 @@ import { newToken } from '../../../src/manager/keys/token.ts';
 import { startManager } from '../../../src/manager/manager.ts';
 import { HANDED_BACK } from '../../../src/model/tasks/prefetch.ts';
 import { isOlderRelease } from '../../../src/model/util/compare-releases.ts';
+import { must } from '../../../src/model/util/invariant.ts';
 import { getNewestVersion, VERSIONS } from '../../../src/model/versions.ts';
 import { systemClock } from '../../../src/shared/clock.ts';
 import { silentLogger } from '../../../src/shared/logger.ts';
 import { systemRandom } from '../../../src/shared/random.ts';
+import { readIdentity } from '../../../storage/read-identity.ts';
 import { handler, register, submit } from '../../support/cluster/replicas.ts';
 import t, { type Test } from '../../support/exact-tap.ts';
 import { configOf, founded } from '../../support/manager/bootstrapped.ts';
@@ -32,6 +35,7 @@ import { FIXTURES, listReleased, unpack as unpackArchive } from './archives.ts';
 import { dumpDirectory } from './dump.ts';
 import { checkExactValues } from './exact-values.ts';
 import { writeFixtures } from './make.ts';
+import { checkVersion12 } from './version-12-checks.ts';
 
 const scratch = mkdtempSync(join(tmpdir(), 'quorate-own-'));
 t.teardown(() => rmSync(scratch, { recursive: true, force: true }));
@@ -59,10 +63,14 @@ async function startManagerOn(t: Test, set: string, directory: string) {
   const anywhere = { host: '127.0.0.1', port: 0 };
   const { nowMs } = readDump(set, directory).numbers;
   const startedMs = systemClock.nowMs();
+  const path = unpack(t, set, directory);
+  // A restore gives the manager a new identity.
+  const { clusterId, serverId } = must(await readIdentity(path), 'it has a cluster');
   const manager = await startManager(
     {
-      ...configOf(founded(1), 1, { clusterId: 'old' }),
-      directory: unpack(t, set, directory),
+      ...configOf(founded(1), 1, { clusterId }),
+      serverId,
+      directory: path,
       listen: { peer: anywhere, api: anywhere },
     },
     // Pretend that only a minute has passed, or everything with a due time would fire.
@@ -74,7 +82,19 @@ async function startManagerOn(t: Test, set: string, directory: string) {
   t.teardown(() => manager.stop());
 
   await waitUntil('it leads', () => manager.replica.leadership !== null);
-  return manager;
+  return { replica: manager.replica, apiAddress: manager.apiAddress, clusterId };
+}
+
+/** Returns the address of the running manager, and the token of an admin. */
+async function openAsAdmin(t: Test, set: string, directory: string): Promise<[string, string]> {
+  const { replica, apiAddress, clusterId } = await startManagerOn(t, set, directory);
+  const { text, token } = newToken(
+    systemRandom,
+    { clusterId, caFingerprint: null },
+    { role: 'admin', name: 'reader', createdAt: 1, expiresAt: null },
+  );
+  await replica.propose([{ type: 'putToken', token }], 1000);
+  return [apiAddress, text];
 }
 
 t.test('no release has been dropped', async (t) => {
@@ -225,6 +245,34 @@ t.test('a new set has the records of cluster version 11', async (t) => {
   t.ok(readDump(ownSet, 'stopped').erased.includes('deleted-parent'));
 });
 
+t.test('a new set has the records of cluster version 12', async (t) => {
+  const stored = JSON.stringify(readDump(ownSet, 'stopped')).replaceAll('\\', '');
+  const additions = [
+    '"mayBeRetried":true',
+    '"stdin":"sentAlone"',
+    '"collect":["out"]',
+    '"files":{',
+    'RenamedStepError',
+    '"type":"missed"',
+    '"isClassGuarded":true',
+    '"undoHeldBy":',
+    '"hadNoVariables":true',
+    '"startedBy":"alice"',
+  ];
+
+  t.same(
+    additions.filter((text) => !stored.includes(text)),
+    [],
+  );
+  t.match(readDump(ownSet, 'stopped'), {
+    tasks: {
+      'brotli-input': { run: { payload: { encoding: 'br' } } },
+      'zstd-input': { run: { payload: { encoding: 'zstd' } } },
+      'zstd-result': { result: { payload: { encoding: 'zstd' } } },
+    },
+  });
+});
+
 for (const set of [ownSet, ...listReleased().map((name) => join(FIXTURES, name))]) {
   const name = basename(set);
   for (const directory of ['stopped', 'killed', 'recovered', 'restored']) {
@@ -291,13 +339,12 @@ for (const set of [ownSet, ...listReleased().map((name) => join(FIXTURES, name))
   const hasExactValues = set === ownSet || !isOlderRelease(name, '0.14.0');
   for (const directory of hasExactValues ? ['stopped', 'killed'] : [])
     t.test(`${name}, ${directory}: a handler gets the dates and bytes of its steps`, async (t) => {
-      const { replica, apiAddress } = await startManagerOn(t, set, directory);
-      const { text, token } = newToken(
-        systemRandom,
-        { clusterId: 'old', caFingerprint: null },
-        { role: 'admin', name: 'reader', createdAt: 1, expiresAt: null },
-      );
-      await replica.propose([{ type: 'putToken', token }], 1000);
-      await checkExactValues(t, apiAddress, text);
+      await checkExactValues(t, ...(await openAsAdmin(t, set, directory)));
+    });
+
+  const hasVersion12 = set === ownSet || !isOlderRelease(name, '0.15.0');
+  for (const directory of hasVersion12 ? ['stopped', 'killed', 'restored'] : [])
+    t.test(`${name}, ${directory}: the work of cluster version 12 continues`, async (t) => {
+      await checkVersion12(t, ...(await openAsAdmin(t, set, directory)));
     });
 }

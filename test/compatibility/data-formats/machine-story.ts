@@ -27,7 +27,9 @@ export function writeHandlers(folder: string): string {
 }
 
 const sh = (script: string) => ['sh', '-c', script];
-const pinTo = (node: string) => [{ label: 'node.id', operator: 'in' as const, values: [node] }];
+export const pinTo = (node: string) => [
+  { label: 'node.id', operator: 'in' as const, values: [node] },
+];
 
 /** Each start of the service adds a line to both its volumes, with the value of its secret. */
 const describeNotes = (node: string) => ({

@@ -2,20 +2,24 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join, parse } from 'node:path';
 import { PutObjectCommand } from '@aws-sdk/client-s3';
+import { isOlderRelease } from '../../../src/model/util/compare-releases.ts';
 import { getNewestVersion, VERSIONS } from '../../../src/model/versions.ts';
 import { BUCKET, skipWithout, startStore } from '../../support/backups/stores.ts';
 import { cli } from '../../support/e2e/cluster.ts';
 import t from '../../support/exact-tap.ts';
 import { packageRoot } from '../../support/package-root.ts';
 import { FIXTURES, listReleased, unpack } from './archives.ts';
+import { checkBatchStory, setAgeOfBatchFiles } from './batch-story.ts';
 import { checkMachineStory, SERVICE_VOLUMES } from './machine-story.ts';
 import { NODES, startMachines, toTextFile } from './machines.ts';
 
 for (const release of listReleased())
   t.test(`the machines of ${release}`, async (t) => {
     const folder = unpack(t, join(FIXTURES, release, 'machines.tar.gz'));
+    setAgeOfBatchFiles(folder);
     const { client, dataDir, stop } = await startMachines(t, { build: packageRoot(), folder });
     await checkMachineStory(t, client, { nodes: NODES, release });
+    if (!isOlderRelease(release, '0.15.0')) await checkBatchStory(t, client, NODES);
 
     await client.cluster.finishUpgrade();
     t.match(await client.cluster.get(), { clusterVersion: { number: getNewestVersion(VERSIONS) } });

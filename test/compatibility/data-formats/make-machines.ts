@@ -12,6 +12,7 @@ import { BUCKET, startStore, type TestStore } from '../../support/backups/stores
 import { temporary } from '../../support/e2e/cluster.ts';
 import t from '../../support/exact-tap.ts';
 import { FIXTURES, pack } from './archives.ts';
+import { playBatchStory } from './batch-story.ts';
 import { playMachineStory, SERVICE_VOLUMES } from './machine-story.ts';
 import { NODES, startMachines, toTextFile } from './machines.ts';
 
@@ -34,6 +35,7 @@ t.test(`${version} writes its machines`, { timeout: 0 }, async (t) => {
   const folder = temporary(t);
   const { client, stop } = await startMachines(t, { build, folder, env: { RELEASE: version } });
   await playMachineStory(client, NODES);
+  await playBatchStory(client, NODES);
 
   for (const volume of SERVICE_VOLUMES) appendFileSync(toTextFile(folder, volume), 'backed up\n');
   const store = await startStore(t, 'minio');

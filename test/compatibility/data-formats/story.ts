@@ -1,3 +1,4 @@
+import { join } from 'node:path';
 import { specFromRequest } from '../../../src/cluster/commands/tasks/spec.ts';
 import { findTask } from '../../../src/cluster/queries/views.ts';
 import type { RunningManager } from '../../../src/manager/manager.ts';
@@ -26,6 +27,7 @@ import { waitUntil } from '../../support/wait.ts';
 import { playFieldStory } from './field-story.ts';
 import { playProbationStory } from './probation-story.ts';
 import { playSdkStory } from './sdk-story.ts';
+import { playVersion12Story } from './version-12-story.ts';
 
 /** A date in 2100, so that nothing comes due during the scenario or in later tests. */
 const FAR_FUTURE = 4_102_444_800_000;
@@ -554,6 +556,8 @@ export async function playStory(
     'the node of the application has left',
     () => replica.state.nodes.get(nodeId('application'))?.state !== 'ready',
   );
+  const stage = { replica, propose, assign, report };
+  await playVersion12Story(stage, apiAddress, join(workerDirectory, 'sent'));
 
   // Tokens, logins and certificates.
   const token = (id: string, role: 'admin' | 'submit' | 'worker') => ({
@@ -766,5 +770,5 @@ export async function playStory(
   const open = await beginRestore('loading', source);
   await propose({ type: 'advanceRestore', ...open.attempt, phase: 'loading' });
 
-  await playFieldStory({ replica, propose, assign, report });
+  await playFieldStory(stage);
 }

@@ -15,6 +15,7 @@ import { restore } from '../../../src/manager/bootstrap/restore.ts';
 import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.ts';
 import { startManager } from '../../../src/manager/manager.ts';
 import { LeaderNotifier } from '../../../src/manager/notify/leader.ts';
+import { Replica } from '../../../src/manager/replica/replica.ts';
 import { systemClock } from '../../../src/shared/clock.ts';
 import { silentLogger } from '../../../src/shared/logger.ts';
 import { systemRandom } from '../../../src/shared/random.ts';
@@ -31,6 +32,8 @@ export async function writeFixtures(target: string, name: string): Promise<void>
 
   // On a slow machine, the notifier would begin to change the problems that the story has stored.
   const notifier = mock.method(LeaderNotifier.prototype, 'tick', () => []);
+  // After a minute, the erasure of deleted tasks would write the state, and leave less to replay.
+  const eraser = mock.method(Replica.prototype, 'flushToPosition', () => new Promise(() => {}));
 
   try {
     mkdirSync(pathOf('stopped'));
@@ -100,6 +103,7 @@ export async function writeFixtures(target: string, name: string): Promise<void>
     }
   } finally {
     notifier.mock.restore();
+    eraser.mock.restore();
     rmSync(folder, { recursive: true, force: true });
   }
 }

@@ -261,7 +261,7 @@ export class HandlerAttempt implements RunningAttempt, AttemptOfRun, StoppableAt
     return this.assignment.timeout;
   }
 
-  step(...values: Parameters<Steps['step']>): Promise<unknown> {
+  step(...values: Parameters<Steps['calls']['step']>): Promise<unknown> {
     // A wait behind a limiter is not the task's fault (steps/limiter-waits.ts). Suspend the task so
     // that it can continue, unless it has only one attempt and so must not start again.
     const timedOutBehindLimiter = this.#stopping.reason === 'timeout' && followsBackoff();
@@ -269,7 +269,7 @@ export class HandlerAttempt implements RunningAttempt, AttemptOfRun, StoppableAt
       this.#openHistory()
         .suspendAfterStop()
         .catch(() => {});
-    return this.getSteps().step(...values);
+    return this.getSteps().calls.step(...values);
   }
 
   #openHistory(): HistoryPort {

@@ -73,11 +73,11 @@ export function createContext(run: HandlerRun): HandlerContext {
     streamResults: (name) =>
       name === undefined ? streamResults(read, decode) : (getSteps().streamChildren(name) as never),
     step: (name, body, options) => run.callAttempt().step(name, body, options as never) as never,
-    sleep: (name, duration) => getSteps().sleep(name, duration) as never,
-    waitForSignal: (name, options) => getSteps().waitForSignal(name, options) as never,
+    sleep: (name, duration) => getSteps().calls.sleep(name, duration) as never,
+    waitForSignal: (name, options) => getSteps().calls.waitForSignal(name, options) as never,
     runChildren: (name, children, options) =>
-      getSteps().runChildren(name, children, options as never) as never,
-    getFailedChildren: (name) => getSteps().getFailedChildren(name) as never,
+      getSteps().calls.runChildren(name, children, options as never) as never,
+    getFailedChildren: (name) => getSteps().calls.getFailedChildren(name) as never,
     continueAsNew: (input) => getSteps().continueAsNew(input),
     nonCancellable: (body) => getSteps().nonCancellable(body) as never,
     getCheckpoint: (name) => getSteps().getCheckpoint(name) as never,

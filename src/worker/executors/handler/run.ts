@@ -35,7 +35,7 @@ export interface AttemptOfRun extends CodeOwner {
   getSignal(): AbortSignal;
   /** Logs an uncaught error from the code of an attempt that has ended. */
   logLateError(error: unknown, epoch: number): void;
-  step: Steps['step'];
+  step: Steps['calls']['step'];
   progress(value?: unknown, message?: string | null): void;
   admitOutput(): boolean;
   withParsedInput(

@@ -5,11 +5,11 @@
  * run executes the same code from its first line (replay.ts), unless the worker still has this run
  * (../kept-runs.ts).
  *
- * A call such as `step` or `sleep` only appends entries to the task's history, and the handler gets
- * its answers only from that history. So a first run and a replay are the same code. Whenever the
- * handler has reacted to its last answer, run-loop.ts gives it the next one (settle-calls.ts). If
- * there is no answer to give, the loop starts the steps' functions, called bodies, that are due
- * (step-bodies.ts). Then it checks whether the run can end (run-end.ts).
+ * A call such as `step` or `sleep` only appends entries to the task's history (handler-calls.ts), and
+ * the handler gets its answers only from that history. So a first run and a replay are the same code.
+ * Whenever the handler has reacted to its last answer, run-loop.ts gives it the next one
+ * (settle-calls.ts). If there is no answer to give, the loop starts the steps' functions, called
+ * bodies, that are due (step-bodies.ts). Then it checks whether the run can end (run-end.ts).
  *
  * A run is in one of these phases (phase.ts):
  *
@@ -42,32 +42,17 @@
  * Rules: docs/guides/steps.md. Reasons: docs/decisions/tasks.md#steps.
  */
 
-import { AsyncResource } from 'node:async_hooks';
 import { checkOptions } from '../../../../client/check-options.ts';
-import {
-  type CheckpointValue,
-  type HistoryEntry,
-  MAX_STEPS,
-} from '../../../../model/steps/history.ts';
+import type { CheckpointValue, HistoryEntry } from '../../../../model/steps/history.ts';
 import { hasTaskRule } from '../../../../model/steps/task-rules.ts';
 import type { SerializedValue } from '../../../../model/tasks/payload.ts';
-import type { Duration } from '../../../../model/text/durations.ts';
-import type {
-  CheckpointOptions,
-  ChildrenOptions,
-  ChildTask,
-  DependencyResult,
-  HandlerContext,
-  StepContext,
-  StepOptions,
-} from '../../../../protocol/handlers.ts';
+import type { CheckpointOptions, DependencyResult } from '../../../../protocol/handlers.ts';
 import { codedError, StoppedError } from '../../errors.ts';
 import type { ResultReader, StopReason } from '../../executor.ts';
 import { isResultsTooLarge } from '../../result-budget.ts';
 import type { SecretMask } from '../../secret-mask.ts';
 import {
   type Call,
-  createAnswer,
   forever,
   type HandlerEnd,
   type Scope,
@@ -78,26 +63,17 @@ import {
 } from './calls.ts';
 import { Checkpoints } from './checkpoints.ts';
 import { EntryWriter } from './entry-writer.ts';
-import { readFailedChildren, toFailuresStep } from './failed-children.ts';
+import { HandlerCalls } from './handler-calls.ts';
 import { createMixedEmitError, HandlerStream } from './handler-stream.ts';
 import { HistorySync, type KeptChunks, type StoredHistory } from './history.ts';
 import { Linger } from './outside-awaits.ts';
 import type { ParsedInput } from './parsed-input.ts';
 import { Phase, type SharedRun } from './phase.ts';
 import { RenamedSteps } from './renamed-steps.ts';
-import { type CallKind, Replay, toKey } from './replay.ts';
+import { Replay, toKey } from './replay.ts';
 import type { Pacer } from './replay-pace.ts';
-import {
-  checkBoolean,
-  checkName,
-  encodeCheckpoint,
-  encodeChildren,
-  encodeStored,
-  fingerprintChildren,
-  toDelay,
-  toUndoName,
-} from './requests.ts';
-import { describeFailure, toRetryPolicy } from './retries.ts';
+import { checkBoolean, checkName, encodeCheckpoint, encodeStored } from './requests.ts';
+import { describeFailure } from './retries.ts';
 import { RunLoop } from './run-loop.ts';
 import { RunResults } from './run-results.ts';
 import { Answers } from './settle-calls.ts';
@@ -109,14 +85,12 @@ import { StreamWriter } from './stream-writer.ts';
 import { Undos } from './undos.ts';
 import { UnansweredSteps } from './unsettled-calls.ts';
 
-type RunChildrenOptions = ChildrenOptions & { readonly results?: boolean };
-type CallOptions = Pick<Call, 'undo'> & Pick<StepOptions, 'irreversible'>;
-
 /** After `continueAsNew`, a history begins with the input, followed by any undelivered cancel. */
 const INHERITED_CANCEL_INDEX = 1;
 
 /** The steps, waits and checkpoints of one run of a handler. */
 export class Steps {
+  readonly calls: HandlerCalls;
   readonly #host: StepsHost;
   readonly #mask: SecretMask;
   readonly #replay: Replay;
@@ -134,9 +108,6 @@ export class Steps {
   readonly #renames: RenamedSteps | null;
   readonly #handlerStream: HandlerStream;
   readonly #calledNames = new Set<string>();
-  /** How often the handler has waited for each signal. */
-  readonly #waitCounts = new Map<string, number>();
-  #callCount = 0;
   /** The calls that have no answer yet, by key. */
   readonly #open = new Map<string, Call>();
   readonly #phase = new Phase();
@@ -232,6 +203,21 @@ export class Steps {
       solos: this.#solos,
       stop: (reason) => this.stop(reason),
     });
+    this.calls = new HandlerCalls(host, this.#replay, this.#mask, {
+      ...shared,
+      answers: this.#answers,
+      checkpoints: this.#checkpoints,
+      handlerStream: this.#handlerStream,
+      renames: this.#renames,
+      solos: this.#solos,
+      unanswered: this.#unanswered,
+      undos: this.#undos,
+      calledNames: this.#calledNames,
+      onCall: () => this.#onCall(),
+      getScope: () => this.#scope,
+      requireOutsideBody: (name) => this.#requireOutsideBody(name),
+      refuse: (name, error, leaveUnanswered) => this.#refuse(name, error, leaveUnanswered),
+    });
 
     // If an earlier run has ended in `#onLostPartRead`, this run fails with the same error.
     const { lostPartError } = this.#replay;
@@ -239,95 +225,7 @@ export class Steps {
       this.#abort(this.#answers.restoreFailure(lostPartError));
   }
 
-  // The functions of the handler's context.
-
-  step(name: string, body: (context: StepContext) => unknown, options?: StepOptions) {
-    return this.#call('step', name, options, (call) => {
-      if (typeof body !== 'function') throw new TypeError('its body must be a function');
-      const policy = toRetryPolicy(this.#host.assignment, options);
-      const isIrreversible = checkBoolean('irreversible', options?.irreversible) ?? false;
-      const { beginsAt } = this.#answers;
-      call.step = { body, policy, isIrreversible, context: new AsyncResource('Step'), beginsAt };
-      call.isAdded = checkBoolean('added', options?.added) ?? false;
-
-      // A handler that has restarted from a checkpoint skips the earlier steps on purpose.
-      if (this.#checkpoints.wasRead) this.#renames?.skipTo(this.#replay.restartIndex);
-      this.#renames?.onStep(call);
-    });
-  }
-
-  sleep(name: string, duration: Duration) {
-    return this.#call('sleep', name, undefined, (call, isNew) => {
-      if (isNew) this.#writer.append(call, { kind: 'sleep', delay: toDelay('sleep', duration) });
-    });
-  }
-
-  waitForSignal(name: string, options: Parameters<HandlerContext['waitForSignal']>[1] = {}) {
-    return this.#call('wait', name, undefined, (call, isNew) => {
-      checkOptions('waitForSignal', options, { timeout: true, concurrent: true });
-      if (isNew && !options.concurrent && this.#hasEarlierWait(name))
-        throw codedError(
-          'duplicateWait',
-          `an earlier wait for the signal '${name}' is still open, and would take the next one. If it has lost a race against another signal, use one name for both, and tell them apart by their values. If it has lost against a sleep, use its timeout instead. Or await that same promise again`,
-        );
-
-      const limit = options.timeout !== undefined && { delay: toDelay('timeout', options.timeout) };
-      this.#waitCounts.set(name, (this.#waitCounts.get(name) ?? 0) + 1);
-      if (isNew) this.#writer.append(call, { kind: 'wait', ...limit });
-    });
-  }
-
-  /** Whether a wait for this signal is still open from before the handler's most recent answer. */
-  #hasEarlierWait(name: string): boolean {
-    for (const call of this.#open.values()) {
-      // The calls are in order, so this one and the rest were made after the most recent answer.
-      if (call.seen === this.#answers.seen) break;
-      const isCancelled = call.isCancellable && this.#phase.isCancelled;
-      if (call.kind === 'wait' && call.name === name && !isCancelled) return true;
-    }
-    return false;
-  }
-
-  runChildren(name: string, tasks: readonly ChildTask[], options: RunChildrenOptions = {}) {
-    return this.#call('children', name, options, (call, isNew) => {
-      checkOptions('runChildren', options, { undo: true, results: true });
-      call.omitsResults = checkBoolean('results', options.results) === false;
-      if (!isNew) {
-        if (fingerprintChildren(tasks) !== this.#replay.calls.get(call.key)?.fingerprint)
-          throw codedError(
-            'stepMismatch',
-            `children '${name}' were started with other handlers or inputs, or in another order: compute their list in a step, or give new children a new name`,
-          );
-        return;
-      }
-
-      const children = encodeChildren(name, tasks, this.#mask, this.#host.assignment);
-      const fingerprint = fingerprintChildren(tasks);
-      const isEmptyList = fingerprint === undefined;
-      this.#solos.admitChildren(call, () => {
-        this.#undos.declare(call);
-        if (isEmptyList) this.#writer.append(call, toEntry({ type: 'noChildren' }));
-        else
-          this.#writer.append(call, { kind: 'children', children, fingerprint, seen: call.seen });
-      });
-    });
-  }
-
-  /**
-   * Runs as a step, because a child can be retried later, and a replay must get the same answer.
-   */
-  getFailedChildren(name: string): Promise<unknown> {
-    const stored = this.#replay.calls.get(toKey(name));
-    if (stored?.kind !== 'children' || stored.outcome === null || this.#open.has(stored.key)) {
-      const error = new TypeError('getFailedChildren: await runChildren with this name first');
-      return this.#refuse(name, error, () => this.#unanswered.create());
-    }
-
-    // `ref` points to the entry that has started the children. An empty list has no such entry.
-    const { ref } = stored.outcome.entry;
-    const read = () => (ref === undefined ? [] : readFailedChildren(this.#host, ref));
-    return this.step(toFailuresStep(name), read, { added: true });
-  }
+  // The functions of the handler's context, besides those of `calls`.
 
   /** If the results are too large, the task fails even if the handler catches the error. */
   async collectDependencies(read: ResultReader): Promise<DependencyResult[]> {
@@ -413,7 +311,7 @@ export class Steps {
 
   setCheckpoint(name: string, value: unknown, options: CheckpointOptions = {}): Promise<void> {
     this.#onCall();
-    const usesSteps = this.#callCount > 0;
+    const usesSteps = this.calls.count > 0;
     const isAfterAbort = this.#phase.isAborted && usesSteps && !this.isInBody;
     if (this.#unanswered.hasRejected || isAfterAbort) return this.#unanswered.create();
 
@@ -438,7 +336,7 @@ export class Steps {
 
       // The first step writes its `begin` entry only later. Write the notes now, because the value
       // that the handler has read from a checkpoint must be stored before the checkpoint changes.
-      if (this.#callCount > 0) this.#writer.writeDeferredNotes();
+      if (this.calls.count > 0) this.#writer.writeDeferredNotes();
       const item = keptStep === undefined ? toWrite : { name: keptStep, checkpoint: toWrite };
       return this.inTurn(item === null ? Promise.resolve() : this.#writeCheckpoint(name, item));
     } catch (error) {
@@ -467,7 +365,7 @@ export class Steps {
   }
 
   emit(chunk: unknown): void {
-    if (this.#callCount > 0) this.#refuseAndThrow('emit', createMixedEmitError());
+    if (this.calls.count > 0) this.#refuseAndThrow('emit', createMixedEmitError());
     this.#handlerStream.emit(chunk);
   }
 
@@ -642,113 +540,12 @@ export class Steps {
     return this.isUndoRun && !this.isInBody;
   }
 
-  /**
-   * Handles a call of a step, a wait or children. `begin` checks the arguments and, if the call is
-   * a new wait, appends its beginning to the history.
-   */
-  #call(
-    kind: CallKind,
-    name: string,
-    options: CallOptions | undefined,
-    begin: (call: Call, isNew: boolean) => void,
-  ): Promise<unknown> {
-    this.#onCall();
-    const leaveUnanswered = () => (kind === 'step' ? this.#unanswered.create() : forever());
-    if (!this.#phase.isRunning && !this.isInBody) return leaveUnanswered();
-
-    try {
-      this.#admit(kind, name);
-      if (options?.undo !== undefined) this.#admitUndo(name, options.undo);
-      const occurrence = kind === 'wait' ? (this.#waitCounts.get(name) ?? 0) : null;
-      const key = toKey(name, occurrence);
-      const stored = this.#replay.calls.get(key);
-      if (stored !== undefined && stored.kind !== kind)
-        throw codedError(
-          'stepMismatch',
-          `'${name}' is stored as ${stored.kind}, and is now called as ${kind}: give it a new name`,
-        );
-
-      const call = this.#createCall(kind, name, key, options);
-
-      // After a cancel, the history still answers the calls that it has stored as cancellable.
-      const isNew = stored === undefined;
-      const isCancelled = call.isCancellable && this.#phase.isCancelled;
-      if (isCancelled && isNew && kind === 'step') this.#answers.onStepAfterCancel(call);
-      const isNewWork = isNew && !(kind === 'step' && this.#replay.hadBegunAtCancel(name));
-      if (isCancelled && (isNewWork || stored?.nonCancellable)) {
-        this.#answers.rejectAsCancelled(call);
-      } else {
-        // Do not store a new wait after a stop. A handler that has noticed the stop may be on a
-        // path that its next run will not take.
-        const mayBeginWaits = this.#phase.stop === null && !this.isUndoRun;
-        if (!isNew || kind === 'step' || mayBeginWaits) begin(call, isNew);
-        this.#open.set(key, call);
-        this.#answers.follow(call);
-        this.#solos.onCall(call);
-      }
-
-      this.#undos.onCall(call);
-      this.#loop.schedule();
-      return call.answer;
-    } catch (error) {
-      return this.#refuse(name, error, leaveUnanswered);
-    }
-  }
-
-  #createCall(kind: CallKind, name: string, key: string, options?: CallOptions): Call {
-    const isCancellable = this.#scope === null;
-    const seen = this.#answers.seen;
-    const call: Call = {
-      kind,
-      name,
-      key,
-      isCancellable,
-      seen,
-      undo: options?.undo,
-      runsAlone:
-        options?.irreversible === true && hasTaskRule(this.#host.assignment, 'irreversibleAlone'),
-      step: null,
-      ...createAnswer(),
-    };
-    // A wait can fail while the handler is awaiting a step, and only be awaited later. That must
-    // not count as an unhandled rejection.
-    if (kind !== 'step') call.answer.catch(() => {});
-    return call;
-  }
-
   #requireOutsideBody(name: string): void {
     if (this.isInBody)
       throw codedError(
         'nestedStep',
         `'${name}' is inside step '${this.#scope?.step}': move it out of the step`,
       );
-  }
-
-  /** Counts a call and reserves its name. Throws if the call is not allowed. */
-  #admit(kind: CallKind, name: string): void {
-    checkName(name, this.#mask, this.#host.assignment);
-    this.#requireOutsideBody(name);
-    if (this.#handlerStream.isUsed) throw createMixedEmitError();
-
-    this.#callCount += 1;
-    if (this.#callCount > MAX_STEPS)
-      throw codedError(
-        'checkpointsTooLarge',
-        `'${name}' was not begun: a task has at most ${MAX_STEPS} steps and waits. Use children, or continueAsNew`,
-      );
-
-    if (kind !== 'wait') this.#reserveName(name);
-  }
-
-  #admitUndo(name: string, undo: unknown): void {
-    if (typeof undo !== 'function') throw new TypeError('its undo must be a function');
-    this.#reserveName(toUndoName(name));
-  }
-
-  #reserveName(name: string): void {
-    if (this.#calledNames.has(name))
-      throw codedError('duplicateStep', `the step name '${name}' is used twice: make it unique`);
-    this.#calledNames.add(name);
   }
 
   /**

@@ -1,5 +1,6 @@
-/** A user who stops everything may skip releases. Here 0.12.0 goes straight to this build. */
+/** A user who stops everything may skip releases. Here OLDEST_BUILD goes straight to this build. */
 import type { Child } from '../../../src/cli/lib/processes/children.ts';
+import { buildIn } from '../../chaos/upgrade.ts';
 import { CLI } from '../../support/command.ts';
 import { cli, temporary } from '../../support/e2e/cluster.ts';
 import t, { type Test } from '../../support/exact-tap.ts';
@@ -17,7 +18,7 @@ import { getBuild, toMain } from './machine.ts';
 t.setTimeout(0);
 
 const OLDEST = getBuild('OLDEST_BUILD');
-const RELEASE = '0.12.0';
+const RELEASE = buildIn('oldest', OLDEST).release;
 const MANAGERS = [1, 2, 3];
 
 t.test('an agent', { timeout: 0 }, async (t) => {
@@ -83,6 +84,16 @@ t.test('three managers', { timeout: 0 }, async (t) => {
   await Promise.all([cluster.startManager(3).ready, cluster.startWorker('w1').ready]);
   await checkMachineStory(t, client, { nodes: ['w1'], release: RELEASE });
   await expectAgreement(t, cluster);
+
+  // Until the upgrade is finished, the same steps lead back.
+  for (main of [toMain(OLDEST), CLI]) {
+    await killAll();
+    await Promise.all(MANAGERS.map((id) => cluster.startManager(id).ready));
+    await cluster.startWorker('w1').ready;
+    await expectAgreement(t, cluster);
+    const { id } = await client.submit({ run: { type: 'exec', argv: ['true'] } });
+    t.match(await client.waitFor(id), { state: 'succeeded' });
+  }
 
   await client.cluster.finishUpgrade();
   await killAll();

@@ -59,6 +59,16 @@ export default {
     if (attempt === 1) throw new Error('cut off');
   },
 
+  fails(message: string) {
+    throw new Error(message);
+  },
+
+  /** Its second attempt calls the finished step by another name, as it would after a deploy. */
+  async renamesStep(_: unknown, { attempt, step }: HandlerContext) {
+    await step(`charge ${attempt}`, () => null);
+    if (attempt === 1) throw new Error('cut off');
+  },
+
   /** The first try of its step times out. */
   async timesOut(_: unknown, context: HandlerContext) {
     await context.step('first', async ({ signal }) => {

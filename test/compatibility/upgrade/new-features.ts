@@ -1,8 +1,9 @@
 /**
  * Uses the features whose records have changed lately. A leader of this build writes them, and
- * managers of the previous release must reach the same state.
+ * managers of the previous release must reach the same state. So a new option is refused, and a new
+ * rule stays off, until the upgrade is finished.
  */
-import type { QuorateClient } from '../../../src/client/index.ts';
+import { packFiles, type QuorateClient } from '../../../src/client/index.ts';
 import type { Test } from '../../support/exact-tap.ts';
 import { pinTo } from './saga-workload.ts';
 import { getOutcome } from './stage.ts';
@@ -15,6 +16,8 @@ interface Scene {
   readonly node: string;
   /** Differs from use to use. */
   readonly name: string;
+  /** Whether the new cluster version has taken effect. */
+  readonly isFinished: boolean;
 }
 
 const sh = (script: string) => ({ type: 'exec' as const, argv: ['sh', '-c', script] });
@@ -116,6 +119,116 @@ async function overlapSchedule({ client, name }: Scene): Promise<void> {
   await client.schedules.pause(name);
 }
 
+async function moveFiles({ t, client, name, isFinished }: Scene): Promise<void> {
+  const archive = await packFiles('stage.ts', { cwd: import.meta.dirname });
+  const sending = { run: sh('test -f stage.ts'), archive };
+  const collecting = { run: { ...sh('touch made'), collect: ['made'] } };
+  const reading = { run: { ...sh('! cat'), stdin: 'unreadable' as const } };
+  const toEnd = async ({ id }: { id: string }) => (await client.waitFor(id)).state;
+  const schedule = async (id: string, task: typeof sending | typeof collecting) => {
+    await client.schedules.upsert(id, { every: '1d', task });
+    return client.schedules.run(id);
+  };
+
+  const uses = {
+    'a task with an archive': () => client.submit(sending),
+    'a task that collects': () => client.submit(collecting),
+    'an unreadable stdin': () => client.submit(reading),
+    'a workflow with an archive': () =>
+      client.workflows.submit({ archive, tasks: [{ id: 'only', run: sending.run }] }),
+    'a workflow that collects': () =>
+      client.workflows.submit({ tasks: [{ id: 'only', ...collecting }] }),
+    'a schedule with an archive': () => schedule(`${name}-sending`, sending),
+    'a schedule that collects': () => schedule(`${name}-collecting`, collecting),
+    async 'a schedule of a file with an archive'() {
+      await client.apply({ schedules: { [`${name}-applied`]: { every: '1d', task: sending } } });
+      return client.schedules.run(`${name}-applied`);
+    },
+  };
+  for (const [what, use] of Object.entries(uses)) {
+    const outcome = await use().then(toEnd, (error) => error.code);
+    t.equal(outcome, isFinished ? 'succeeded' : 'upgradeUnfinished', what);
+  }
+}
+
+async function runByHand({ t, client, name, isFinished }: Scene): Promise<void> {
+  await client.schedules.upsert(`${name}-manual`, { every: '1d', task: { run: sh('true') } });
+  const { id } = await client.schedules.run(`${name}-manual`);
+  const { startedBy } = await client.waitFor(id);
+  t.equal(startedBy !== undefined, isFinished, 'the caller of a manual run');
+}
+
+/** The leader also finds a rollback that has left no mark, so this check needs no finished upgrade. */
+async function retryAfterSeparateRollback({ t, client }: Scene): Promise<void> {
+  const { id } = await client.submit({ run: sh('false'), maxAttempts: 1 });
+  const refund = await client.submit({ run: sh('true'), dependsOn: [{ id, on: 'ranAndFailed' }] });
+  await client.waitFor(refund.id);
+
+  t.equal(await getOutcome(client.retry(id)), 'retryRejected', 'a retry after a separate rollback');
+  await client.retry(id, { afterRollback: true });
+  await client.waitFor(id);
+}
+
+/** Until the upgrade is finished, the record keeps the error, and only the view leaves it out. */
+async function deleteFailedMember({ t, client, name }: Scene): Promise<void> {
+  const run = { type: 'handler', name: 'fails', input: 'no mailbox ann' } as const;
+  const { id } = await client.workflows.submit({
+    id: `${name}-mailing`,
+    tasks: [{ id: 'mail', run, maxAttempts: 1 }],
+  });
+  await client.waitFor(id);
+  await client.deleteTask(`${id}:mail`);
+
+  const members = JSON.stringify(await client.workflows.listTasks(id));
+  t.notMatch(members, /no mailbox ann/, 'the error of a deleted member');
+}
+
+async function retryWithoutDependency({ t, client, isFinished }: Scene): Promise<void> {
+  const dependency = await client.submit('echo', null);
+  const options = { dependsOn: [dependency.id], maxAttempts: 1 };
+  const { id } = await client.submit('fails', 'busy', options);
+  await client.waitFor(id);
+  await client.deleteTask(dependency.id);
+
+  const outcome = await getOutcome(client.retry(id));
+  t.equal(
+    outcome,
+    isFinished ? 'accepted' : 'dependencyNotFound',
+    'a retry without its dependency',
+  );
+  await client.waitFor(id);
+}
+
+async function renameStep({ t, client, node, isFinished }: Scene): Promise<void> {
+  const { id } = await client.submit('renamesStep', null, {
+    ...pinTo(node),
+    backoff: { delay: 1 },
+  });
+  const outcome = await poll('the second attempt', async () => {
+    const { state, attempts } = await client.getTask(id);
+    if (state === 'succeeded') return state;
+    return attempts.some(({ outcome }) => outcome === 'postponed') && 'postponed';
+  });
+  t.equal(outcome, isFinished ? 'postponed' : 'succeeded', 'a task with a renamed step');
+  await getOutcome(client.cancel(id));
+}
+
+async function pauseSharedGroup({ t, client, name, isFinished }: Scene): Promise<void> {
+  const [shared, queue] = [`${name}-shop`, `${name}-orders`];
+  await client.queues.upsert(shared, { concurrency: 1 });
+  await client.queues.upsert(queue, { limitedBy: shared });
+  await client.queues.pauseGroup(shared, 'acme');
+
+  const { id } = await client.submit('echo', null, { queue, group: 'acme' });
+  await client.run('echo', null, { queue, group: 'other' });
+  const { state } = isFinished ? await client.getTask(id) : await client.waitFor(id);
+  t.equal(state, isFinished ? 'pending' : 'succeeded', 'a group that the shared queue has paused');
+
+  const alerts = await client.cluster.getAlerts();
+  const isAnnounced = alerts.some(({ code }) => code === 'sharedGroupsUpcoming');
+  t.equal(isAnnounced, !isFinished, 'the alert for the new rule');
+}
+
 const USES = [
   useQueues,
   useTokens,
@@ -126,6 +239,13 @@ const USES = [
   maskSecret,
   failRollout,
   overlapSchedule,
+  moveFiles,
+  runByHand,
+  retryAfterSeparateRollback,
+  deleteFailedMember,
+  retryWithoutDependency,
+  renameStep,
+  pauseSharedGroup,
 ];
 
 export async function useNewFeatures(scene: Scene): Promise<void> {

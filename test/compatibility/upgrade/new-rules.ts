@@ -41,7 +41,8 @@ async function checkRules(t: Test): Promise<void> {
   // An old follower would refuse a new option itself, so this client calls a new manager.
   const newClient = new QuorateClient({ managers: [cluster.addressOf(2)], ...cluster.credentials });
   t.teardown(() => newClient.close());
-  const useFeatures = (name: string) => useNewFeatures({ t, client: newClient, node: 'new', name });
+  const useFeatures = (name: string, isFinished: boolean) =>
+    useNewFeatures({ t, client: newClient, node: 'new', name, isFinished });
 
   await visitBoth('old');
 
@@ -49,7 +50,7 @@ async function checkRules(t: Test): Promise<void> {
   await lead(2);
   await values.advanceKeptRuns(t);
   await visitBoth('old');
-  await useFeatures('early');
+  await useFeatures('early', false);
   await verify('an old follower has applied the commands of a new leader');
 
   await lead(1);
@@ -66,7 +67,7 @@ async function checkRules(t: Test): Promise<void> {
   await values.advance(t, 'new');
   await visitBoth('new');
   await values.advanceKeptRuns(t);
-  await useFeatures('late');
+  await useFeatures('late', true);
   await verify('the upgrade is finished');
 
   for (const id of MANAGERS) await changeManager(id, 'new');

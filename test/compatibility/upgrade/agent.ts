@@ -8,6 +8,7 @@ import { temporary } from '../../support/e2e/cluster.ts';
 import t, { type Test } from '../../support/exact-tap.ts';
 import { waitFor } from '../../support/wait.ts';
 import type { Call } from './agent-app.ts';
+import { beginFamily, endFamily } from './families.ts';
 import { Machine, type Release, readReleaseNumber, toOtherRelease } from './machine.ts';
 import { readSagaFile, SagaWorkload } from './saga-workload.ts';
 import { readValueFile, ValueWorkload } from './value-workload.ts';
@@ -80,9 +81,11 @@ async function checkAgent(t: Test, overlaps: boolean): Promise<void> {
     await work.startEndless(toOtherRelease(release));
     await sagas.begin(toOtherRelease(release));
     await values.begin(toOtherRelease(release), 'old');
+    const family = await beginFamily(sagas, 'old');
     machine.install(release);
     await restart(upgradeAfter);
     await sagas.resume(t);
+    await endFamily(t, sagas, family);
     await values.advance(t, release);
     await work.enterStage(t, release);
     t.match(await work.client.cluster.get(), { version: readReleaseNumber(release) });
@@ -91,6 +94,7 @@ async function checkAgent(t: Test, overlaps: boolean): Promise<void> {
   await work.enterStage(t, 'old');
   await changeRelease('new', '1d');
   await changeRelease('old', '1d');
+  const oldFamily = await beginFamily(sagas, 'old');
   await changeRelease('new', '1s');
   await waitFor('the new cluster version to take effect by itself', async () => {
     const { clusterVersion } = await work.client.cluster.get();
@@ -99,11 +103,13 @@ async function checkAgent(t: Test, overlaps: boolean): Promise<void> {
 
   await values.begin('new', 'new');
   await values.advanceKeptRuns(t);
+  const newFamily = await beginFamily(sagas, 'new');
 
   // The agent must also come back from the records of the new cluster version.
   await restart('1s');
   await values.advance(t, 'new');
   await values.finish(t);
+  for (const family of [oldFamily, newFamily]) await endFamily(t, sagas, family);
   await work.drainAndJudge(t);
   if (!overlaps) t.same(await listNodes(), nodes, 'its node has kept its name');
   const crashed = (await work.client.nodes.list()).filter(({ crashes }) => crashes !== undefined);

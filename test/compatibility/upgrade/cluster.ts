@@ -13,6 +13,8 @@
  * - Each step of a failed saga is undone once, in reverse order. Nothing is undone in a saga that
  *   succeeds, or up to an irreversible step.
  * - A task gets the dates and bytes of its steps in the same form from its beginning to its end.
+ * - Large inputs and results arrive unchanged, in Brotli and in zstd.
+ * - A sweep is refused until the upgrade is finished, and then runs only on new workers.
  * - An effect repeats only after an attempt that the restart of its worker has interrupted.
  * - No period has more starts than its rate limit allows.
  * - No submit and no request to the application fails. Traefik does not retry.
@@ -96,7 +98,7 @@ async function finish(t: Test, upgrade: Upgrade): Promise<void> {
   if (number === getNewestVersion(VERSIONS)) return t.comment('the cluster version stays');
 
   t.match(await run('m1', 'status'), /^upgrade .* can come back until /m);
-  await run('m1', 'upgrade', 'finish');
+  await upgrade.submitter.submitDuring(() => run('m1', 'upgrade', 'finish'));
   t.match(await client.cluster.get(), { clusterVersion: { number: getNewestVersion(VERSIONS) } });
   await verify(t, upgrade, 'the upgrade is finished');
 
@@ -182,7 +184,10 @@ async function checkUpgrade(t: Test): Promise<void> {
 
   await values.begin('new', 'old');
   await finish(t, upgrade);
+  // The new client writes zstd from now on, which the old client must read at the end.
+  values.client = clients.new;
   await values.begin('new', 'new');
+  values.client = clients.old;
   await values.advance(t, 'new');
   await applyFiles();
 

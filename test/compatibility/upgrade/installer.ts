@@ -1,14 +1,15 @@
 /**
  * The previous release's `quorate cluster apply` creates a cluster on machines with systemd. That
  * cluster then goes up, back and up again, while sagas keep coming, and tasks with dates and bytes
- * wait.
+ * wait. Once the upgrade is finished, its machines run a sweep.
  */
-import { readFileSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
 import { type Bed, runInBed } from '../../e2e/installer/bed.ts';
 import { type Entry, writeClusterFile } from '../../e2e/installer/package.ts';
 import t from '../../support/exact-tap.ts';
 import { containing } from '../../support/pattern.ts';
+import { beginFamily, endFamily } from './families.ts';
 import {
   BUILDS,
   importSdk,
@@ -18,6 +19,7 @@ import {
   toOtherRelease,
 } from './machine.ts';
 import { SagaWorkload } from './saga-workload.ts';
+import { SweepJob, TOO_EARLY } from './sweep-job.ts';
 import { ValueWorkload } from './value-workload.ts';
 import { repeat } from './workload.ts';
 
@@ -49,10 +51,27 @@ END
 
 /** Uses npm itself, because the name and the list of files differ between the releases. */
 async function pack(bed: Bed, release: Release): Promise<string> {
-  const flags = ['--ignore-scripts', '--offline', '--silent'];
+  const flags = ['--ignore-scripts', '--offline', '--loglevel=error'];
   const { code, stdout, stderr } = await bed.run('npm', ['pack', BUILDS[release], ...flags]);
   if (code !== 0) throw new Error(`npm pack has failed: ${stderr}`);
   return `./${stdout.trim()}`;
+}
+
+/**
+ * If a package has other dependencies than the command that installs it, that command runs `npm install`.
+ * The bed has no internet, so this npm takes them from the build that has the same list.
+ */
+function replaceNpm(bed: Bed): void {
+  const script = `#!${process.execPath}
+const listDependencies = (folder) => JSON.stringify(require(folder + '/package.json').dependencies);
+const builds = ${JSON.stringify(Object.values(BUILDS))};
+const build = builds.find((each) => listDependencies(each) === listDependencies(process.cwd()));
+require('node:fs').symlinkSync(build + '/node_modules', 'node_modules');
+`;
+  const folder = join(bed.home, 'bin');
+  mkdirSync(folder);
+  writeFileSync(join(folder, 'npm'), script, { mode: 0o755 });
+  bed.env['PATH'] = `${folder}:${bed.env['PATH']}`;
 }
 
 await runInBed(async (bed) => {
@@ -66,6 +85,7 @@ await runInBed(async (bed) => {
 
   writeFileSync(join(bed.home, 'prepare.sh'), PREPARE);
   const packages = { old: await pack(bed, 'old'), new: await pack(bed, 'new') };
+  replaceNpm(bed);
   const settings = { handlers: '/srv/shop/handlers.ts', slots: 20, drainTimeout: '1s' };
 
   /** `command` is the release on the user's computer. */
@@ -90,11 +110,12 @@ await runInBed(async (bed) => {
   });
 
   const login = JSON.parse(readFileSync(join(bed.home, '.config/quorate/contexts.json'), 'utf8'));
-  const { QuorateClient } = await importSdk('old');
-  const client = new QuorateClient({
+  const access = {
     managers: machines.slice(0, 3).map(({ address }) => `https://${address}:7101`),
     token: login.contexts[login.current].token,
-  });
+  };
+  const connect = async (release: Release) => new (await importSdk(release)).QuorateClient(access);
+  const client = await connect('old');
 
   // Each saga stays on one node, so the order of its effects is that of one machine's file.
   const readEffects = (file: string) =>
@@ -111,10 +132,12 @@ await runInBed(async (bed) => {
     for (const [command, release] of CHANGES) {
       await Promise.all(nodes.map((node) => sagas.begin(toOtherRelease(release), node)));
       await values.begin(toOtherRelease(release), 'old');
+      const family = await beginFamily(sagas, 'old', { parent: 'w4' });
       t.match(await apply(command, release), { code: 0, stderr: '' });
       for (const version of await runEverywhere('quorate --version'))
         t.match(version, containing(readReleaseNumber(release)));
       await sagas.resume(t);
+      await endFamily(t, sagas, family);
       await values.advance(t, release);
 
       t.match(await apply(release, release), UNCHANGED);
@@ -122,8 +145,22 @@ await runInBed(async (bed) => {
     }
 
     await values.begin('new', 'old');
+    const oldFamily = await beginFamily(sagas, 'old', { parent: 'w4' });
+    const sweep = new SweepJob(dirname(bed.home), 'sweep');
+    const runSweep = () => run('new', 'run', ...sweep.toArgs(...sweep.toOutputFlags()));
+    t.match(await runSweep(), TOO_EARLY);
+
     t.match(await run('new', 'upgrade', 'finish'), { code: 0 });
+    t.match(await runSweep(), { code: 0 });
+    sweep.checkOutput(t);
+    await endFamily(t, sagas, oldFamily);
+    await endFamily(t, sagas, await beginFamily(sagas, 'new', { parent: 'w4' }));
+
+    // The new client writes zstd from now on, which the old client must read.
+    values.client = await connect('new');
     await values.begin('new', 'new');
+    await values.client.close();
+    values.client = client;
     await values.advance(t, 'new');
     await values.finish(t);
 

@@ -1,15 +1,18 @@
 /**
  * Checks features that both releases have, and that must therefore work in every mix of the two.
  * Several checks continue with what the previous stage has stored, such as the backup of a volume.
+ * Only the sweep is new, and is refused until the upgrade is finished.
  */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { QuorateClient } from '../../../src/client/index.ts';
 import { startStore } from '../../support/backups/stores.ts';
+import { IMAGE } from '../../support/containers/private-engine.ts';
 import { startReceiver } from '../../support/e2e/receiver.ts';
 import type { Test } from '../../support/exact-tap.ts';
 import type { Deployment } from './deployment.ts';
 import { getOutcome, type Stage } from './stage.ts';
+import { SweepJob, TOO_EARLY } from './sweep-job.ts';
 import { poll } from './workload.ts';
 
 const onNode = (id: string) => [{ label: 'node.id', operator: 'in' as const, values: [id] }];
@@ -72,6 +75,8 @@ export class LastingFeatures {
     await this.#checkSharedTask();
     await this.#checkAbortedStep();
     await this.#checkStream();
+    await this.#checkPipedCommand();
+    await this.#checkSweep(stage);
   }
 
   /** Ends the problem that `prepare` has caused. */
@@ -177,6 +182,28 @@ export class LastingFeatures {
     for await (const event of client.stream(id)) events.push(event);
     this.#t.match(events, [{ type: 'chunk', value: 'hello' }, { type: 'end' }], 'a stream');
     await this.#remove(id);
+  }
+
+  /** For a pipe, the new command sends an option that needs a finished upgrade. */
+  async #checkPipedCommand(): Promise<void> {
+    const args = ['run', '--constraint', 'node.id=w1', '--', 'echo', 'piped'];
+    this.#t.match(await this.#deployment.runRelease('new', ...args), {
+      code: 0,
+      stdout: 'piped\n',
+    });
+  }
+
+  /** The elements run in containers. While w1 is old, only w2 can take them. */
+  async #checkSweep({ worker, isFinished }: Stage): Promise<void> {
+    const job = new SweepJob(this.#deployment.folder, `sweep-${++this.#count}`);
+    const args = job.toArgs('--image', IMAGE, ...job.toOutputFlags());
+    const result = await this.#deployment.runRelease('new', 'run', ...args);
+    if (!isFinished) return void this.#t.match(result, TOO_EARLY);
+
+    this.#t.match(result, { code: 0 });
+    job.checkOutput(this.#t);
+    const nodes = (await this.#client.workflows.listTasks(job.id)).map(({ nodeId }) => nodeId);
+    if (worker === 'old') this.#t.same(new Set(nodes), new Set(['w2']));
   }
 
   /** The ledger would take a task that has not succeeded for a fault. */

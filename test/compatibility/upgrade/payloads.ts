@@ -2,12 +2,14 @@
  * Large inputs and results between the clients and workers of both releases, at each stage of an
  * upgrade. The old ones keep running after it has finished, although they cannot read zstd.
  */
+import { deepStrictEqual } from 'node:assert';
 import { join } from 'node:path';
 import type * as Sdk from '../../../src/index.ts';
 import { temporary } from '../../support/e2e/cluster.ts';
 import t, { type Test } from '../../support/exact-tap.ts';
 import { BUILDS, type Release } from './machine.ts';
 import { MANAGERS, startMixedCluster } from './mixed-cluster.ts';
+import { repeat } from './workload.ts';
 
 t.setTimeout(0);
 
@@ -68,20 +70,39 @@ async function checkPayloads(t: Test): Promise<void> {
     await verify(stage);
   };
 
+  /** The clients and workers change their encodings while their calls are under way. */
+  const finishUnderLoad = async (): Promise<void> => {
+    const stops = RELEASES.flatMap((sender) =>
+      RELEASES.map((worker) =>
+        repeat(t, 10, async () => {
+          deepStrictEqual(await clients[sender].run(`${worker}-echo`, VALUES[0]), VALUES[0]);
+        }),
+      ),
+    );
+    await run('upgrade', 'finish');
+    await lead(3);
+    for (const stop of stops) {
+      const { count, errors } = await stop();
+      t.same(errors, [], `${count} calls around the finish`);
+    }
+  };
+
   await playStage('all managers are old');
   for (const id of [2, 3]) await changeManager(id, 'new');
   await lead(2);
   await playStage('a new leader has an old follower');
   await changeManager(1, 'new');
-  await run('upgrade', 'finish');
+  await finishUnderLoad();
   await playStage('the upgrade is finished');
   for (const id of MANAGERS) await changeManager(id, 'new');
   await playStage('the managers have read their records again');
 
   const headers = { 'x-quorate-payloads': '1', 'x-quorate-zstd': '1' };
-  const stored = await fetch(`${managers[0]}/v1/tasks/${tasks.at(-1)?.id}`, { headers });
-  const inZstd = { payload: { encoding: 'zstd' } };
-  t.match(await stored.json(), { run: inZstd, result: inZstd }, 'the test has met zstd');
+  for (const [encoding, task] of Object.entries({ br: tasks.at(0), zstd: tasks.at(-1) })) {
+    const stored = await fetch(`${managers[0]}/v1/tasks/${task?.id}`, { headers });
+    const encoded = { payload: { encoding } };
+    t.match(await stored.json(), { run: encoded, result: encoded }, `the test has met ${encoding}`);
+  }
 }
 
 t.test('each release reads the large values of the other', { timeout: 0 }, checkPayloads);

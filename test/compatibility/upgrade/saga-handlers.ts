@@ -74,4 +74,22 @@ export default {
     await context.waitForSignal('go');
     throw new NonRetryableError('no such address');
   },
+
+  async courier(_: null, context: HandlerContext) {
+    await context.step('ship', () => record(context, 'ship'), { irreversible: true });
+    return new Date(0);
+  },
+
+  clerk: () => new Date(0),
+
+  async basket(childOptions: object, context: HandlerContext) {
+    await book(context, 'charge');
+    await context.waitForSignal('go');
+
+    const children = ['courier', 'clerk'].map((name) => ({ name, ...childOptions }));
+    const dates = await context.runChildren('delivery', children);
+    const forms = dates.map((date) => (date instanceof Date ? 'Date' : typeof date));
+    await context.step('read', () => record(context, `got ${forms.join(', ')}`));
+    throw new NonRetryableError('no invoice');
+  },
 };

@@ -4,11 +4,12 @@
  */
 import { temporary } from '../../support/e2e/cluster.ts';
 import t, { type Test } from '../../support/exact-tap.ts';
+import { beginFamily, endFamily, judgeFamily, startChildren } from './families.ts';
 import { failParcel, shipParcel } from './irreversible.ts';
 import { importSdk, type Release, toOtherRelease } from './machine.ts';
 import { MANAGERS, startMixedCluster } from './mixed-cluster.ts';
 import { readSagaFile, SagaWorkload } from './saga-workload.ts';
-import { repeat } from './workload.ts';
+import { poll, repeat } from './workload.ts';
 
 t.setTimeout(0);
 
@@ -30,10 +31,16 @@ async function checkSagas(t: Test): Promise<void> {
     t.comment(`at ${process.uptime().toFixed()} s: ${what}`);
     await forEachWorker((node, release) => sagas.begin(release, node));
     const parcels = await Promise.all([...workers.keys()].map((node) => shipParcel(sagas, node)));
+    const families = await Promise.all(
+      [...workers.keys()].map((node) =>
+        beginFamily(sagas, 'old', { parent: node, children: node }),
+      ),
+    );
     await change();
     await forEachWorker((node, release) => changeWorker(node, toOtherRelease(release)));
     await sagas.resume(t);
     for (const id of parcels) await failParcel(t, sagas, id);
+    for (const family of families) await endFamily(t, sagas, family);
   };
   const verify = async (): Promise<void> =>
     void t.match(JSON.parse(await run('verify', '--json')), { outcome: 'consistent' });
@@ -48,6 +55,23 @@ async function checkSagas(t: Test): Promise<void> {
     });
 
   await cross('the upgrade is finished', () => run('upgrade', 'finish'));
+
+  // The workers have swapped four times, so w1 is old. A parent that begins there keeps the old rules.
+  await endFamily(t, sagas, await beginFamily(sagas, 'old', { parent: 'w1', children: 'w2' }));
+
+  const family = await beginFamily(sagas, 'new', { parent: 'w2', children: 'w1' });
+  await startChildren(sagas, family);
+  await poll('both children to avoid the old worker', async () => {
+    const children = await Promise.all(
+      ['courier', 'clerk'].map((handler) => client.listTasks({ handler, state: 'pending' })),
+    );
+    const reasons = await Promise.all(children.flat().map(({ id }) => client.explain(id)));
+    return (
+      reasons.filter((reason) => JSON.stringify(reason).includes('workerOutdated')).length === 2
+    );
+  });
+  await changeWorker('w1', 'new');
+  await judgeFamily(t, sagas, family);
 
   const { count, errors } = await stopLoad();
   t.same(errors.slice(0, 10), [], `${errors.length} of ${count} rounds of submits have failed`);

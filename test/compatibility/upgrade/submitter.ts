@@ -52,14 +52,23 @@ export class Submitter {
     await Promise.all([id, id, id].map((same) => this.#client.getTask(same)));
   }
 
-  /** Keeps submitting while a manager restarts. The socket is open before the restart. */
-  async submitDuring(restart: () => Promise<unknown>): Promise<void> {
+  /** Such an input is in Brotli until the upgrade is finished, and in zstd afterwards. */
+  async #submitLarge(): Promise<void> {
+    const input = `large ${++this.#count} `.repeat(1000);
+    const [echoed] = (await this.#client.run('echo', input)) as unknown[];
+    if (echoed !== input) throw new Error('a large input has changed');
+  }
+
+  /** Keeps submitting while a manager restarts, or the upgrade finishes. The socket is open before. */
+  async submitDuring(change: () => Promise<unknown>): Promise<void> {
     await this.checkSocket();
 
     const stop = repeat(this.#t, 50, () => this.#submit());
-    await restart();
+    const stopLarge = repeat(this.#t, 500, () => this.#submitLarge());
+    await change();
     const { count, errors } = await stop();
     this.#t.same(errors, [], `${errors.length} of ${count} frequent submits have failed`);
+    this.#t.same((await stopLarge()).errors, [], 'no large input has failed');
   }
 
   /**

@@ -18,12 +18,18 @@ export interface ValueEffect {
   readonly forms: readonly string[];
 }
 
+export interface DiaryInput {
+  readonly emptySteps: number;
+  /** Long enough to be compressed. The handler returns it at its end. */
+  readonly cover: string;
+}
+
 const MANIFEST = join(import.meta.dirname, 'quorate/package.json');
 const { version } = JSON.parse(readFileSync(MANIFEST, 'utf8'));
 
 export default {
   /** Each round stores more values, looks at the values of all rounds, and waits for a signal. */
-  async diary(emptySteps: number, { taskId, step, waitForSignal }: HandlerContext) {
+  async diary({ emptySteps, cover }: DiaryInput, { taskId, step, waitForSignal }: HandlerContext) {
     const runId = randomUUID();
     const values: unknown[] = [];
     const record = (round: number, name: ValueEffect['name']): void => {
@@ -44,7 +50,7 @@ export default {
       values.push(await step(`read ${round}`, () => record(round, 'read')));
 
       const signal = await waitForSignal(`after ${round}`);
-      if (signal === 'end') return round;
+      if (signal === 'end') return { round, cover };
       values.push(signal);
     }
   },

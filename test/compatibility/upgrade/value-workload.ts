@@ -1,13 +1,14 @@
 /**
  * Tasks whose steps hold dates and bytes. A task must get its values in the same form in every round,
  * whichever releases have stored and read them. Their effects in a file decide the test.
+ * Their inputs and results are large, so each encoding of one release meets the other release.
  */
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { QuorateClient } from '../../../src/client/index.ts';
 import type { Test } from '../../support/exact-tap.ts';
 import { type Release, readReleaseNumber } from './machine.ts';
-import type { ValueEffect } from './value-handlers.ts';
+import type { DiaryInput, ValueEffect } from './value-handlers.ts';
 import { poll } from './workload.ts';
 
 const FORMS = [
@@ -15,6 +16,8 @@ const FORMS = [
   '<Buffer 00 ff>',
   'undefined',
 ];
+
+const COVER = Array.from({ length: 2000 }, (_, n) => Math.sin(n)).join();
 
 /** With this many steps, a worker keeps the handler's run while the task waits. */
 const LONG_HISTORY = 40;
@@ -74,13 +77,14 @@ export class ValueWorkload {
 
   /** Starts a short and a long task. The workers that can take them must run `release`. */
   async begin(release: Release, rules: Release): Promise<void> {
-    const beginOne = async (isLong: boolean): Promise<void> => {
-      const { id } = await this.client.submit('diary', isLong ? LONG_HISTORY : 0);
+    // A new client begins with Brotli, and uses zstd only after the response to such a submit.
+    for (const isLong of [false, true]) {
+      const input: DiaryInput = { emptySteps: isLong ? LONG_HISTORY : 0, cover: COVER };
+      const { id } = await this.client.submit('diary', input);
       const diary = { id, rules, isLong, rounds: [release] };
       this.#diaries.push(diary);
       await this.#untilSuspended(diary);
-    };
-    await Promise.all([false, true].map(beginOne));
+    }
   }
 
   /** Plays one more round of each task. The workers that can take them must run `release`. */
@@ -126,7 +130,7 @@ export class ValueWorkload {
       await Promise.all(this.#diaries.map(finishOne)),
       this.#diaries.map(({ rounds }) => ({
         state: 'succeeded',
-        value: rounds.length,
+        value: { round: rounds.length, cover: COVER },
         failures: [],
       })),
     );

@@ -2,6 +2,7 @@
  * Every call takes its arguments as they are at the call. Each argument is a proxy that notes any
  * read after the call has returned, so no test needs to know which field could be read late.
  */
+import { join } from 'node:path';
 import { Readable } from 'node:stream';
 import { copyRequest } from '../../../src/client/copy-request.ts';
 import { copyValue } from '../../../src/client/copy-value.ts';
@@ -72,7 +73,8 @@ const CALLS: Record<string, readonly unknown[]> = {
   logs: ['a', { last: 1 }],
   stream: ['a', { follow: false }],
   readFiles: ['a', {}],
-  saveFiles: ['a', temporary(t), {}],
+  // In a folder that exists, the second call could find the unfinished files of the first.
+  saveFiles: ['a', join(temporary(t), 'new'), {}],
   events: [{ types: ['taskFinished'], follow: false }],
   listAuditEvents: [FILTER],
   cancel: ['a', { reason: 'r' }],

@@ -270,6 +270,19 @@ for (const [kind, options] of [
     cluster.accepts(cancel('b')).accepts(retry('a'));
   });
 
+t.test('a refund that skips its dependencies does not go behind its dependent', async () => {
+  const cluster = new RetryStory().accepts(setQueue('work', { ordered: true }));
+  cluster.start('charge').end('charge', 'succeeded');
+  cluster.start('ship').end('ship', 'failed');
+  const refund = job('a', { queue: 'work', group: 'g' }, 'charge');
+  cluster.accepts(add(after(refund, 'ship', 'ranAndFailed')));
+  cluster.run('a').end('a', 'failed').accepts(deleteTask('charge'));
+
+  cluster.accepts(add(after(job('b', { group: 'g' }), 'a', 'finished')));
+  cluster.refuses(retry('a'), rejected(/runs in order.* depend on a/));
+  cluster.accepts(cancel('b')).accepts(retry('a'));
+});
+
 t.test('a task is not retried without the files that were sent with it', async () => {
   const input = acceptArchive(Buffer.from('files').toString('base64'));
   const sender = (id: string) =>

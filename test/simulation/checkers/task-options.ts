@@ -1,4 +1,4 @@
-import type { Command, CommandBatch, Outcome } from '../../../src/model/command.ts';
+import type { Command, CommandBatch, Deadline, Outcome } from '../../../src/model/command.ts';
 import { queueOf } from '../../../src/model/queue.ts';
 import { FINISHED, type FullSpec, type Task } from '../../../src/model/task.ts';
 import { optionsOf, withOptions } from '../../../src/model/tasks/spec.ts';
@@ -18,6 +18,8 @@ interface TrackedTask {
   wasCancelled: boolean;
   /** The finishedSeq of its latest completion, or 0. */
   finishedSeq: number;
+  /** The deadlines that have passed since the task was submitted or retried. */
+  readonly passed: Set<Deadline>;
 }
 
 /**
@@ -152,6 +154,7 @@ export class TaskOptionsChecker {
       hasSucceeded: false,
       wasCancelled: false,
       finishedSeq: 0,
+      passed: new Set(),
     };
     this.#tasks.set(id, task);
     if (unique === null) return;
@@ -253,9 +256,14 @@ export class TaskOptionsChecker {
     const task = this.#tasks.get(id);
     if (task === undefined || record === null) return;
 
+    // EXCUSE(deadline-by-a-wrong-clock): this block may have corrected a deadline that had passed.
+    if (task.alive) this.#notePassedDeadlines(task);
+    else task.passed.clear();
+
     // The ledger has checked these times, which a correction of the clock moves.
     const { runAt, startDeadline, deadline } = record.own;
     task.spec = withOptions(task.spec, { runAt, startDeadline, deadline });
+    this.#notePassedDeadlines(task);
     const { unique, maxAttempts } = optionsOf(task.spec);
     task.cancelRequested = record.status.cancelRequested;
     task.hasSucceeded = record.status.state === 'succeeded';
@@ -281,14 +289,15 @@ export class TaskOptionsChecker {
     const error = record.status.result?.error ?? '';
     if (error.startsWith('startDeadline: ')) {
       this.stats.startMissed++;
-      if ((task.begun && record.status.rejections.length === 0) || atMs < startDeadline)
+      const hasStarted = task.begun && record.status.rejections.length === 0;
+      if (hasStarted || !task.passed.has('startDeadline'))
         fail(
           'deadlines',
           `block ${index} fails ${id} at ${atMs} for missing its startDeadline of ${startDeadline}, although it ${task.begun ? 'had started' : 'still has time'}`,
         );
     } else if (error.startsWith('deadline: ')) {
       this.stats.endMissed++;
-      if (atMs < deadline)
+      if (!task.passed.has('deadline'))
         fail(
           'deadlines',
           `block ${index} fails ${id} at ${atMs} for missing its deadline of ${deadline}, although it still has time`,
@@ -313,6 +322,11 @@ export class TaskOptionsChecker {
         'retries',
         `block ${index} fails ${id} after ${record.status.attempt} of ${maxAttempts} attempts`,
       );
+  }
+
+  #notePassedDeadlines({ spec, passed }: TrackedTask): void {
+    for (const name of ['startDeadline', 'deadline'] as const)
+      if (spec.own[name] !== 0 && spec.own[name] <= this.#atMs) passed.add(name);
   }
 
   /** Called after all changed records of the block. */

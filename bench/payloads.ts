@@ -105,6 +105,7 @@ const toLoad = <Reply>(
 
 interface System {
   readonly name: string;
+  readonly version?: string | undefined;
   /** The processes of the servers. */
   readonly pids: readonly number[];
   /** The process of the leader; null for the peer. */
@@ -171,6 +172,7 @@ async function startQuorumQueues(): Promise<System | null> {
   };
   return {
     name: peerName,
+    version: cluster.version,
     pids: cluster.pids,
     findLeader: async () => null,
     load,
@@ -337,14 +339,16 @@ for (const managers of sizes) {
   );
 }
 
-const hasMeasuredPeer = systems.some(({ name }) => name === peerName);
+const measuredPeer = systems.find(({ name }) => name === peerName);
 const hasAllRates =
-  hasMeasuredPeer && sizes.includes(3) && Object.keys(WINDOWS).map(toRateRow).every(isWanted);
+  measuredPeer !== undefined &&
+  sizes.includes(3) &&
+  Object.keys(WINDOWS).map(toRateRow).every(isWanted);
 const settings = { rounds, warm, warmSeconds, seconds, columns: COLUMNS };
 if (values.rabbitmq) {
   if (hasAllRates && !values['slow-syncs'])
     writeResult('rabbitmq', {
-      versions: readVersions('RabbitMQ'),
+      versions: { RabbitMQ: measuredPeer?.version },
       ...settings,
       results: tabulate(3),
     });

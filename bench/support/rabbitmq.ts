@@ -14,11 +14,13 @@ import {
   waitFor,
 } from '../../test/support/processes.ts';
 import { installed } from './etcd.ts';
+import { readProgramVersion } from './versions.ts';
 
 export interface RabbitMq {
   /** The AMQP port of each node. */
   readonly ports: readonly number[];
   readonly pids: readonly number[];
+  readonly version: string | undefined;
   readonly stop: () => Promise<void>;
 }
 
@@ -50,6 +52,12 @@ export async function startRabbitMq(): Promise<RabbitMq | null> {
   const portMapper = start('epmd', ['-address', '127.0.0.1', '-port', String(epmd)]);
   await waitForListener('epmd', epmd, portMapper);
 
+  // Unless it finds our epmd, `rabbitmqctl` starts one that outlives the benchmark.
+  const version = readProgramVersion('rabbitmqctl', 'version', {
+    ...process.env,
+    ...getErlangEnv(home, epmd),
+  });
+
   const nodes = NODE_NAMES.map((name) => {
     const [amqp, distribution] = free.splice(0, 2) as [number, number];
     return { name, amqp, started: startNode(name, home, { amqp, distribution, epmd }) };
@@ -59,6 +67,7 @@ export async function startRabbitMq(): Promise<RabbitMq | null> {
   return {
     ports: nodes.map(({ amqp }) => amqp),
     pids: nodes.map(({ started }) => started.child.pid as number),
+    version,
     async stop() {
       // The nodes end first, because a node that misses its epmd starts another one.
       await Promise.all(nodes.map(({ started }) => end(started, 'SIGKILL')));
@@ -67,6 +76,12 @@ export async function startRabbitMq(): Promise<RabbitMq | null> {
     },
   };
 }
+
+const getErlangEnv = (home: string, epmdPort: number): Record<string, string> => ({
+  HOME: home,
+  ERL_EPMD_ADDRESS: '127.0.0.1',
+  ERL_EPMD_PORT: String(epmdPort),
+});
 
 function startNode(name: string, home: string, ports: NodePorts): Started {
   const directory = join(home, name);
@@ -81,9 +96,7 @@ function startNode(name: string, home: string, ports: NodePorts): Started {
   writeFileSync(configFile, `${settings.join('\n')}\n`);
 
   const env = {
-    HOME: home,
-    ERL_EPMD_ADDRESS: '127.0.0.1',
-    ERL_EPMD_PORT: String(ports.epmd),
+    ...getErlangEnv(home, ports.epmd),
     RABBITMQ_NODENAME: name,
     RABBITMQ_DIST_PORT: String(ports.distribution),
     RABBITMQ_CONFIG_FILE: configFile,

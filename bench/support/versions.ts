@@ -10,8 +10,12 @@ function ofPackage(name: string): string | undefined {
   return text === null ? undefined : JSON.parse(text).version;
 }
 
-function ofProgram(program: string, argument = '--version'): string | undefined {
-  const { stdout } = spawnSync(program, [argument], { encoding: 'utf8' });
+export function readProgramVersion(
+  program: string,
+  argument = '--version',
+  env = process.env,
+): string | undefined {
+  const { stdout } = spawnSync(program, [argument], { encoding: 'utf8', env });
   return stdout?.match(/\d+(\.\d+)+/)?.[0];
 }
 
@@ -19,11 +23,10 @@ const READERS = {
   BullMQ: () => ofPackage('bullmq'),
   DBOS: () => ofPackage('@dbos-inc/dbos-sdk'),
   'pg-boss': () => ofPackage('pg-boss'),
-  etcd: () => ofProgram('etcd'),
-  Nomad: () => ofProgram('nomad'),
-  PostgreSQL: () => ofProgram(join(findPostgres() ?? '', 'postgres')),
-  RabbitMQ: () => ofProgram('rabbitmqctl', 'version'),
-  Redis: () => ofProgram('redis-server'),
+  etcd: () => readProgramVersion('etcd'),
+  Nomad: () => readProgramVersion('nomad'),
+  PostgreSQL: () => readProgramVersion(join(findPostgres() ?? '', 'postgres')),
+  Redis: () => readProgramVersion('redis-server'),
 } satisfies Record<string, () => string | undefined>;
 
 /** A system that is not installed has no version. */

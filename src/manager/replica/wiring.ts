@@ -69,8 +69,8 @@ export function createCore(options: ReplicaOptions): Raft {
   const { timing } = options.config;
   const { recovered } = options.storage;
   const { electionTicks, heartbeatTicks } = timing;
-  // PERF: commitWithTick saves two messages each way per commit (bench/README.md). In exchange,
-  // followers learn of a commit up to a tick later.
+  // PERF: commitWithTick saves two messages each way per commit. In exchange, followers learn of a
+  // commit up to a tick later.
   const raftOptions: RaftOptions = {
     ...DEFAULT_OPTIONS,
     electionTicks,

@@ -6,7 +6,7 @@ const EMPTY = new Map<never, never>();
  *
  * PERF: it drops its Map whenever it becomes empty. V8 reallocates a Map's table as entries come
  * and go. Once a table is in the old generation, so are all later ones, and the discarded tables
- * keep their values alive until the next major collection (bench/README.md has the gain).
+ * keep their values alive until the next major collection.
  *
  * An iteration ends when the map becomes empty, even if entries are added afterwards.
  */

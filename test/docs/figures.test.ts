@@ -44,11 +44,10 @@ t.test('the summaries, which are written by hand, name the measured releases', a
     t.same(new Set(summary?.match(/\b\d+\.\d+\.\d+\b/g)), releases, 'rewrite the summary');
 });
 
-t.test('the method has the memory and the sync time, if a result records them', async (t) => {
+t.test('the method has the memory and the sync time', async (t) => {
   const machine = { cores: 2, cpu: 'any', node: 'v26.0.0' };
   const recorded = [0.5, 2, 1].map((syncMs) => ({ ...machine, memoryGiB: 7.75, syncMs }));
 
-  t.same(describeHardware([machine]), []);
-  t.match(describeHardware([machine, ...recorded]), [/7\.8 GiB .* 1\.00 \(0\.500 \.\. 2\.00\) ms/]);
+  t.match(describeHardware(recorded), /7\.8 GiB .* 1\.00 \(0\.500 \.\. 2\.00\) ms/);
   t.equal(timeSyncs().filter((ms) => ms >= 0).length, 200);
 });

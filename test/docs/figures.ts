@@ -57,20 +57,6 @@ function everyday(title: string): Figure {
   return compare('width', ms, yardstickMs, overYardstick);
 }
 
-/** The label says so if BullMQ's time leaves out the start of a process, which a command's includes. */
-function command(label: string, title: string): Row {
-  const { yardstickName } = find(readResult('width').rows, 'title', title);
-  const note = yardstickName === 'BullMQ' ? ', beside a process that is already running' : '';
-  return [label + note, everyday(title)];
-}
-
-/** The benchmarks of this release had fewer rows, a short warm-up, and no shuffled order. */
-const OLD_METHOD_RELEASE = '0.14.0';
-const hasOldMethod = (name: ResultName): boolean => readResult(name).release === OLD_METHOD_RELEASE;
-
-const unlessOld = (source: ResultName, listRows: () => Row[]): Row[] =>
-  hasOldMethod(source) ? [] : listRows();
-
 function restate(name: string): Figure {
   const row = find(readResult('restate').rows, 'name', name);
   return compare('restate', row.quorate, row.restate, row.ratio);
@@ -113,9 +99,7 @@ const TABLES: Readonly<Record<string, { header: string[]; rows: Row[] }>> = {
       ['run, one caller', payload('payloads', 'run/s, one caller')],
       ['inputs of 2 KiB', payload('payloads', 'tasks/s, 2 KiB')],
       ['inputs of 128 KiB', payload('payloads', 'tasks/s, 128 KiB')],
-      ...unlessOld('payloads', () => [
-        ['inputs of 1,536 floats', payload('payloads', 'tasks/s, 1536 floats')],
-      ]),
+      ['inputs of 1,536 floats', payload('payloads', 'tasks/s, 1536 floats')],
       ['a fan-in of 10,000 tasks', workflow('fanIn')],
       ['a chain of 150 tasks', workflow('chain')],
       ['run, 64 callers, syncs 2 ms slower', payload('slow-syncs', 'run/s, 64 callers')],
@@ -140,20 +124,18 @@ const TABLES: Readonly<Record<string, { header: string[]; rows: Row[] }>> = {
   everyday: {
     header: [`milliseconds, with ${widthManagers}`, 'Quorate', 'BullMQ', 'ratio'],
     rows: [
-      command('submit 100,000 tasks from a file', 'submit: 100000 tasks, quorate submit --file'),
+      ['submit 100,000 tasks from a file', everyday('submit: 100000 tasks, quorate submit --file')],
       ['5,000 submits at once from async Python', everyday('submit: 5000 at once, async Python')],
       ['list 30,000 tasks', everyday('read: list 30000 tasks, SDK')],
       ['get 2,000 tasks, one after another', everyday('read: 2000 getTask in turn, SDK')],
-      ...unlessOld('width', () => [
-        ['the same from 64 callers', everyday('read: 2000 getTask from 64 callers, SDK')],
-        [
-          'list the newest 50 failed tasks after a retry of 5,000',
-          everyday('bulk: list the newest 50 failed tasks after a retry of 5000, SDK'),
-        ],
-      ]),
+      ['the same from 64 callers', everyday('read: 2000 getTask from 64 callers, SDK')],
+      [
+        'list the newest 50 failed tasks after a retry of 5,000',
+        everyday('bulk: list the newest 50 failed tasks after a retry of 5000, SDK'),
+      ],
       ['retry 5,000 failed tasks', everyday('bulk: retry 5000, SDK')],
-      command('delete 5,000 tasks with the command', 'bulk: delete 5000, command'),
-      command('read 100 MB of logs with the command', 'logs: read 100 MB, quorate logs'),
+      ['delete 5,000 tasks with the command', everyday('bulk: delete 5000, command')],
+      ['read 100 MB of logs with the command', everyday('logs: read 100 MB, quorate logs')],
     ],
   },
   'other-rates': {
@@ -163,11 +145,9 @@ const TABLES: Readonly<Record<string, { header: string[]; rows: Row[] }>> = {
       ['RabbitMQ: runs a second, one caller', payload('rabbitmq', 'run/s, one caller')],
       ['RabbitMQ: tasks of 2 KiB a second', payload('rabbitmq', 'tasks/s, 2 KiB')],
       ['RabbitMQ: tasks of 128 KiB a second', payload('rabbitmq', 'tasks/s, 128 KiB')],
-      ...unlessOld('rabbitmq', () => [
-        ['RabbitMQ: tiny tasks a second', payload('rabbitmq', 'tasks/s, tiny inputs')],
-        ['RabbitMQ: the same in arrays of 100', payload('rabbitmq', 'tasks/s, arrays of 100')],
-        ['RabbitMQ: tasks of 1,536 floats a second', payload('rabbitmq', 'tasks/s, 1536 floats')],
-      ]),
+      ['RabbitMQ: tiny tasks a second', payload('rabbitmq', 'tasks/s, tiny inputs')],
+      ['RabbitMQ: the same in arrays of 100', payload('rabbitmq', 'tasks/s, arrays of 100')],
+      ['RabbitMQ: tasks of 1,536 floats a second', payload('rabbitmq', 'tasks/s, 1536 floats')],
       ['pg-boss: tasks a second in 1,000 limited groups, 50 small workers', pgBoss('50 x 10')],
       ['pg-boss: the same with 5 large workers', pgBoss('5 x 100')],
       [
@@ -203,7 +183,7 @@ const TABLES: Readonly<Record<string, { header: string[]; rows: Row[] }>> = {
     rows: [
       ['an agent at rest, % of a core', idle(1)],
       ['three managers and two workers at rest, % of a core', idle(3)],
-      ...unlessOld('idle', () => [['the memory of one of those managers, MiB', idleMemory()]]),
+      ['the memory of one of those managers, MiB', idleMemory()],
       [
         'waiting tasks of 1 KiB that fit into a heap of 256 MiB',
         own('waiting', 'reminders in a heap of 256 MiB'),
@@ -228,36 +208,18 @@ export const SHOWN_RESULTS: readonly ResultName[] = [
   ...new Set(Object.values(TABLES).flatMap(({ rows }) => rows.map(([, { source }]) => source))),
 ].sort();
 
-/** What is known of the old results: bench/peers of their revision, and their field `version`. */
-const OLD_VERSIONS: Partial<Record<ResultName, Provenance['versions']>> = {
-  lifecycle: { BullMQ: '6.9.14' },
-  python: { Celery: '5.2.6' },
-  queues: { 'pg-boss': '12.45.0' },
-  restate: { Restate: '1.8.1' },
-  steps: { DBOS: '5.3.0' },
-};
-
-const OLD_METHOD = `The results of ${OLD_METHOD_RELEASE} do not record the machine's memory, its disk's sync time, or the versions of Redis, PostgreSQL, RabbitMQ, Nomad and etcd. Their systems took turns in a fixed or alternating order, and had only a few rounds to warm up, so those rates may be lower than a warm cluster's.`;
-
 const listDistinct = (texts: readonly string[]): string =>
   new Intl.ListFormat('en-GB').format(new Set(texts));
 
 function describeVersions(): string {
-  const versions = listResults().flatMap((name) =>
-    Object.entries((hasOldMethod(name) ? OLD_VERSIONS[name] : readResult(name).versions) ?? {}),
-  );
+  const versions = listResults().flatMap((name) => Object.entries(readResult(name).versions ?? {}));
   return `The other systems were ${listDistinct(versions.map((pair) => pair.join(' ')).sort())}.`;
 }
 
-/** Describes what the results have recorded of the machine's memory and disk. */
-export function describeHardware(machines: readonly Provenance['machine'][]): string[] {
-  const memories = machines.flatMap(({ memoryGiB }) => memoryGiB?.toFixed(1) ?? []);
-  const syncs = series(machines.flatMap(({ syncMs }) => syncMs ?? []));
-  if (memories.length === 0) return [];
-
-  return [
-    `The machine has ${listDistinct(memories)} GiB of memory, and its disk syncs an append of 4 KiB in ${spread(syncs)} ms.`,
-  ];
+export function describeHardware(machines: readonly Provenance['machine'][]): string {
+  const memories = listDistinct(machines.map(({ memoryGiB }) => memoryGiB.toFixed(1)));
+  const syncs = spread(series(machines.map(({ syncMs }) => syncMs)));
+  return `The machine has ${memories} GiB of memory, and its disk syncs an append of 4 KiB in ${syncs} ms.`;
 }
 
 function describeMethod(): string {
@@ -269,9 +231,8 @@ function describeMethod(): string {
 
   return [
     `We measured Quorate ${releases} under Node.js ${nodes}, on a virtual machine with ${processors}.`,
-    ...describeHardware(machines),
+    describeHardware(machines),
     describeVersions(),
-    ...(listResults().some(hasOldMethod) ? [OLD_METHOD] : []),
   ].join(' ');
 }
 

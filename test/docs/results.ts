@@ -18,9 +18,9 @@ export interface Provenance {
     readonly cores: number;
     readonly cpu: string;
     readonly node: string;
-    readonly memoryGiB?: number;
+    readonly memoryGiB: number;
     /** The median time that the disk takes to sync an append of 4 KiB. */
-    readonly syncMs?: number;
+    readonly syncMs: number;
   };
 }
 
@@ -40,8 +40,7 @@ interface Results {
   workflows: { rows: ({ shape: string } & Beside<'bullmq'>)[] };
   width: {
     managers: string;
-    rows: (Record<'title' | 'yardstickName', string> &
-      Record<'ms' | 'yardstickMs' | 'overYardstick', Series>)[];
+    rows: ({ title: string } & Record<'ms' | 'yardstickMs' | 'overYardstick', Series>)[];
   };
   queues: { rows: ({ name: string } & Record<'measured' | 'reference' | 'ratio', Series>)[] };
   steps: { rows: ({ managers: number } & Beside<'dbos'>)[] };

@@ -1,5 +1,18 @@
-/** Compares the numbers of two releases, such as 1.9.0 and 1.10.0-rc.1. */
-export const isOlderRelease = (release: string, than: string): boolean =>
-  // PERF: the first `localeCompare` of a process loads its tables, which takes about 10 ms.
-  release !== than &&
-  release.replace(/-.*/, '').localeCompare(than.replace(/-.*/, ''), 'en', { numeric: true }) < 0;
+const toNumbers = (release: string): number[] =>
+  release
+    .replace(/[-+].*/, '')
+    .split('.')
+    .map(Number);
+
+/**
+ * Compares the numbers of two releases, such as 1.9.0 and 1.10.0-rc.1.
+ *
+ * PERF: `localeCompare` could do this, but its first call in a process takes about 15 ms.
+ */
+export function isOlderRelease(release: string, than: string): boolean {
+  if (release === than) return false;
+
+  const own = toNumbers(release);
+  const differences = toNumbers(than).map((number, index) => (own[index] ?? 0) - number);
+  return (differences.find((difference) => difference !== 0) ?? 0) < 0;
+}

@@ -1,26 +1,27 @@
 /**
- * Validates requests against their schemas. TypeBox's compiled check decides whether a value is
+ * Validates requests against their schemas. TypeBox's check decides whether a value is
  * valid. If it is not, the `mismatch` functions walk through the schema again, in order to name the
  * invalid field and say what was expected there.
  */
 
 import type { TSchema } from 'typebox';
-import { Compile } from 'typebox/compile';
+import { Errors } from 'typebox/value';
 import { isFields } from '../../../client/short-forms.ts';
 import { didYouMean } from '../../../protocol/did-you-mean.ts';
 import type { FieldPath, FieldProblem } from '../../../protocol/errors.ts';
 import { describePattern } from '../../../protocol/text/patterns.ts';
+import { createCheck } from './schema-check.ts';
 
 /** Returns null if the value is valid, else the first invalid field and what was expected there. */
 export type Validator = (value: unknown) => FieldProblem | null;
 
 /** PERF: the compiled check takes 0.8 us for a 360-byte task. Only failures are explained. */
 export function compileValidator(schema: TSchema): Validator {
-  const compiled = Compile(schema);
+  const check = createCheck(schema);
   return (value) => {
-    if (compiled.Check(value)) return null;
+    if (check(value)) return null;
     const found = mismatch(schema as JsonSchema, value, []);
-    return found ?? { path: [], reason: compiled.Errors(value)[0]?.message ?? 'is not valid' };
+    return found ?? { path: [], reason: Errors(schema, value)[0]?.message ?? 'is not valid' };
   };
 }
 

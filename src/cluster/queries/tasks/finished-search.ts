@@ -25,6 +25,7 @@ import { matchesKind } from '../../../model/tasks/kind.ts';
 import { foldCase } from '../../../model/text/fold-case.ts';
 import { getOrCreate } from '../../../model/util/multimap.ts';
 import { REFERENCE_MARK } from '../../codec/payload.ts';
+import { holdsTask } from '../../codec/records.ts';
 import { type FinishedTasks, type RecordLookup, readPackIf } from '../../state/tasks/finished.ts';
 import type { FinishedPack } from '../../state/tasks/finished-pack.ts';
 import {
@@ -84,20 +85,29 @@ export class FinishedSearch {
     return readPackIf(finished, head.first, lookup, isWanted);
   }
 
-  /** Step 3. Returns the tasks by their offset in the pack, with null where no task can match. */
-  decodeCandidates(pack: FinishedPack): (FullTask | null)[] {
+  /**
+   * Step 3. Returns a function that decodes the task at an offset of the pack, or gives null if no
+   * task there can match. A page may need only a few tasks of a pack, so none is decoded in advance.
+   */
+  createDecoder(pack: FinishedPack): (offset: number) => FullTask | null {
     const { scope, state } = this.#filter;
     const lines = this.#testsContent ? pack.lines.toString('latin1').split('\n') : [];
 
     const { states, kinds, queues } = pack.header;
-    const tasks = pack.getTasks((offset) => {
+    const isCandidate = (offset: number): boolean => {
+      if (!holdsTask(states[offset])) return false;
+
       const slot = { kind: kinds[offset], queue: queues[offset] } as KindAndQueue;
       if ((state !== null && states[offset] !== state) || !this.#coversSlot(slot)) return false;
 
       const testsLine = this.#testsContent && this.#isSurelyVisible(slot);
       return !testsLine || this.#mayBeInLine(lines[offset] ?? '');
-    });
-    return tasks.map((task) => (task !== null && canSee(scope, task) ? task : null));
+    };
+
+    return (offset) => {
+      const task = isCandidate(offset) ? pack.getTask(offset) : null;
+      return task !== null && canSee(scope, task) ? task : null;
+    };
   }
 
   /** Whether the filter and the caller's scope allow a task of this kind and queue. */

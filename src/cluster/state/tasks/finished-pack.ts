@@ -164,10 +164,10 @@ export class FinishedPack {
     return decodeTask(line, 0, line.length);
   }
 
-  /** The tasks by offset. A slot gives null if it has no task, or if it is not wanted. */
-  getTasks(isWanted: (offset: number) => boolean = () => true): (FullTask | null)[] {
+  /** The tasks by offset. A slot gives null if it has no task. */
+  getTasks(): (FullTask | null)[] {
     return this.header.states.map((state, offset) =>
-      holdsTask(state) && isWanted(offset) ? this.getTask(offset) : null,
+      holdsTask(state) ? this.getTask(offset) : null,
     );
   }
 

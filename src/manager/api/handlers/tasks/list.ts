@@ -495,15 +495,15 @@ class FinishedScan {
     const { scope } = page.options.filter;
     const { first, ids, states } = pack.header;
     const last = first + ids.length - 1;
-    const tasks = this.#search.decodeCandidates(pack);
+    const decode = this.#search.createDecoder(pack);
 
     const startSeq = Math.min(Math.max(nextSeq, first), last);
     for (let seq = startSeq; seq >= first && seq <= last; seq += this.#step) {
       if (page.full) return false;
 
       const index = seq - first;
-      const task = tasks[index];
-      if (task != null) {
+      const task = decode(index);
+      if (task !== null) {
         page.addOnce(task);
       } else if (states[index] === 'retried') {
         const retried = this.#findMissedRetry(state, ids[index] as TaskId);

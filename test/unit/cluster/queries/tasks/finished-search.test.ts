@@ -134,7 +134,8 @@ class Archive {
       });
       if (pack === null) continue;
       work.parsed++;
-      work.decoded += search.decodeCandidates(pack).filter((task) => task !== null).length;
+      const decode = search.createDecoder(pack);
+      work.decoded += pack.header.ids.filter((_, offset) => decode(offset) !== null).length;
     }
     return work;
   }

@@ -6,7 +6,7 @@
 
 import { ANY_TASK, getTaskTime } from '../../../../../../src/cluster/queries/tasks/list.ts';
 import { findTask } from '../../../../../../src/cluster/queries/views.ts';
-import { readPack } from '../../../../../../src/cluster/state/tasks/finished.ts';
+import { FinishedPack } from '../../../../../../src/cluster/state/tasks/finished-pack.ts';
 import {
   type ListSource,
   readTaskPage,
@@ -218,11 +218,18 @@ t.test(
     t.equal(await countPacksRead({ handler: 'none' }), 0);
     t.equal(await countPacksRead({ sinceMs: getTaskTime(tasks[199] as FullTask) + 5000 }), 0);
 
-    const pack = readPack(leader.replica.state.finished, 1, (key) => storage.getState(key));
-    t.same(
-      pack.getTasks((offset) => pack.header.states[offset] === 'failed'),
-      pack.getTasks().map((task) => (task?.status.state === 'failed' ? task : null)),
-      'only the tasks in the wanted state are decoded',
+    const takeDecoded = t.capture(
+      FinishedPack.prototype,
+      'getTask',
+      FinishedPack.prototype.getTask,
+    );
+    const options = { ...optionsFor({ state: 'failed' }), limit: 2 };
+    const { tasks: newest } = await readTaskPage(source, options, null, TASK_COUNT);
+    t.equal(newest.length, 2);
+    t.equal(
+      takeDecoded().length,
+      2,
+      'only the tasks of the page, in the wanted state, are decoded',
     );
 
     // From now on, each look at the clock takes 15 ms, so a page runs out of time.

@@ -66,7 +66,7 @@ export const SUBJECTS: readonly Subject[] = [
     tests: [
       /(unit|integration)\/.*(retry|retries|saga|failed-children)/,
       /tasks\/(attempts|life-cycle)\.|refusals\/halts|api\/bulk/,
-      /sdk\/(tasks\/batch-isolation|steps\/(backoffs|limits|steps)|workflows\/failures)\./,
+      /sdk\/(tasks\/batch-isolation|steps\/(backoffs|limits|steps|undo)|workflows\/failures)\./,
     ],
   },
   {

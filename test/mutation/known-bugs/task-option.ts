@@ -43,6 +43,14 @@ export const ASKED: readonly Mutant[] = [
     sim('storm', 20, 'deadlines'),
   ),
   mutant(
+    'deadline-comes-early',
+    'a task is failed shortly before its deadline, although no clock is wrong',
+    'src/cluster/commands/tasks/deadlines.ts',
+    '<= state.nowMs;',
+    '<= state.nowMs + 300;',
+    sim('partitions', 10, 'deadlines'),
+  ),
+  mutant(
     'begun-only-if-it-said-so',
     'a task counts as not started if its first attempt ended before it was reported as running',
     'src/model/tasks/attempts.ts',

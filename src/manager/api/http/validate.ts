@@ -5,6 +5,7 @@
  */
 
 import type { TSchema } from 'typebox';
+import { Guard } from 'typebox/guard';
 import { Errors } from 'typebox/value';
 import { isFields } from '../../../client/short-forms.ts';
 import { didYouMean } from '../../../protocol/did-you-mean.ts';
@@ -132,14 +133,18 @@ function mismatch(schema: JsonSchema, value: unknown, path: FieldPath): FieldPro
 /** Removes the quoted value from a reason, because that value may be a secret. */
 const withoutValue = (reason: string): string => reason.replace(/, got .*/s, '');
 
+const matchesPattern = (pattern: string, text: string): boolean =>
+  new RegExp(pattern, 'u').test(text);
+
 function checkString(schema: JsonSchema, value: unknown): string | null {
   if (typeof value !== 'string') return `expected a string, got ${show(value)}`;
 
   const { minLength = 0, maxLength = Infinity, pattern } = schema;
-  const { length } = value;
+  // JSON Schema counts an emoji as one character, and so do its patterns.
+  const length = Guard.CodePointCount(value);
   if (length < minLength) return `expected at least ${minLength} characters, got ${length}`;
   if (length > maxLength) return `expected at most ${maxLength} characters, got ${length}`;
-  if (pattern === undefined || new RegExp(pattern).test(value)) return null;
+  if (pattern === undefined || matchesPattern(pattern, value)) return null;
   return `expected ${describePattern(pattern)}, got ${show(value)}`;
 }
 
@@ -183,7 +188,7 @@ function objectMismatch(
   const findSchema = (name: string): JsonSchema | undefined =>
     Object.hasOwn(known, name)
       ? known[name]
-      : patterns.find(([pattern]) => new RegExp(pattern).test(name))?.[1];
+      : patterns.find(([pattern]) => matchesPattern(pattern, name))?.[1];
   // A misspelt name comes first, because it may be the cause of the other problems.
   const unknown = names.find((name) => findSchema(name) === undefined);
   if (unknown !== undefined && schema.additionalProperties === false) {

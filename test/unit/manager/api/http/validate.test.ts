@@ -51,6 +51,23 @@ t.test('an unknown field is reported before the wrong values beside it', async (
   );
 });
 
+t.test('an emoji counts as one character, so a valid field is not blamed', async (t) => {
+  const Short = Type.String({ maxLength: 2, pattern: '^.{1,2}$' });
+  const labels = Type.Record(Type.String({ pattern: '^.$' }), Short, {
+    additionalProperties: false,
+  });
+  const explain = createExplainer(Type.Object({ name: Short, labels, count: Type.Integer() }));
+  const emoji = '\u{1f600}';
+  const valid = { name: emoji.repeat(2), labels: { [emoji]: 'a' }, count: 1 };
+
+  t.equal(explain(valid), null);
+  t.equal(explain({ ...valid, count: 'a' }), 'body.count: expected an integer, got "a"');
+  t.equal(
+    explain({ ...valid, name: emoji.repeat(3) }),
+    'body.name: expected at most 2 characters, got 3',
+  );
+});
+
 const explainTask = createExplainer(contracts.submitTask.body);
 const explainBatch = createExplainer(contracts.submitTasks.body);
 const explainSubmit = (value: unknown) =>

@@ -208,8 +208,8 @@ export class TaskCalls<Name extends string, Work extends AnyWork> {
 
   /**
    * Lists all matching tasks, or the first `limit` of them. With `for await`, a task that finishes
-   * while you iterate can appear twice. `onProgress` is called with the time of the last task that
-   * was scanned.
+   * or is retried while you iterate can appear twice. `onProgress` is called with the time of the
+   * last task that was scanned.
    */
   listTasks(
     filter: TaskFilter<Name> = {},

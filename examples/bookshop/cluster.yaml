@@ -1,5 +1,5 @@
 # The three machines of the bookshop. See README.md.
-package: ../quorate-cluster-0.15.0.tgz
+package: ../quorate-cluster-0.16.0.tgz
 prepare: ./prepare.sh
 # Your bucket, for the backups of the cluster and of the database. For AWS, leave out the endpoint.
 backups:

@@ -1,5 +1,5 @@
 # The machines. Install or change them with: quorate cluster apply cluster.yaml
-package: ./quorate-cluster-0.15.0.tgz
+package: ./quorate-cluster-0.16.0.tgz
 prepare: ./prepare.sh
 # Your bucket. For AWS, leave out the endpoint.
 backups:

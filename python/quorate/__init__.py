@@ -15,7 +15,7 @@ from ._context import BatchContext, Context, DependencyResult
 from ._errors import NonRetryableError, PostponeError, QuorateError, RetryAfterError, SkipError, StoppedError
 from ._registry import batched, handler, middleware, set_process_concurrency
 
-__version__ = "0.15.0"
+__version__ = "0.16.0"
 
 __all__ = [
     "BatchContext",

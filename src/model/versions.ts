@@ -37,8 +37,10 @@ export const VERSIONS: Versions = {
   results: { stdoutMasked: 11, outputHasGap: 11, files: 12 },
 };
 
-/** The release that has introduced the newest version of this build. */
-export const OWN_RELEASE = VERSIONS.releases.at(-1) as string;
+/** Every minor release up to this build's, including those without a cluster version of their own. */
+export const RELEASES: readonly string[] = ['0.12.0', '0.13.0', '0.14.0', '0.15.0', '0.16.0'];
+
+export const OWN_RELEASE = RELEASES.at(-1) as string;
 
 /** The version in effect. */
 export interface ClusterVersion {

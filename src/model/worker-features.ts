@@ -11,13 +11,13 @@ import { isSecretId } from './secret.ts';
 import type { ProgramOptions, SharedOptions, WorkflowRun } from './task.ts';
 import type { ArchiveFields } from './tasks/archive.ts';
 import { isOlderRelease } from './util/compare-releases.ts';
-import { findRelease, OLDEST_PEER_VERSION, RULES, VERSIONS } from './versions.ts';
+import { findRelease, OLDEST_PEER_VERSION, OWN_RELEASE, RULES, VERSIONS } from './versions.ts';
 
 const MARK_PREFIX = 'release-';
 const isReleaseMark = (feature: string): boolean => feature.startsWith(MARK_PREFIX);
 
 /** The release mark of this build's workers. */
-export const RELEASE_MARK = `${MARK_PREFIX}${VERSIONS.releases.at(-1)}`;
+export const RELEASE_MARK = `${MARK_PREFIX}${OWN_RELEASE}`;
 
 export const isOwnWorker = (features: readonly string[] = []): boolean =>
   features.some(isReleaseMark);

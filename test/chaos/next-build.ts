@@ -5,14 +5,15 @@ import { packageRoot } from '../support/package-root.ts';
 
 /** Text replacements that add a task field, `trial`, as a later release might. */
 const CHANGES: readonly (readonly [file: string, text: string, changed: string])[] = [
-  ['src/model/versions.ts', "'0.15.0']", "'0.15.0', '0.16.0']"],
+  ['src/model/versions.ts', "'0.15.0']", "'0.15.0', '0.17.0']"],
+  ['src/model/versions.ts', "'0.16.0']", "'0.16.0', '0.17.0']"],
   [
     'src/model/options/task.ts',
     '  group: option(',
     "  trial: option(text({}), { default: '', description: '', since: 13 }),\n  group: option(",
   ],
-  ['package.json', '"version": "0.15.0"', '"version": "0.16.0"'],
-  ['python/quorate/__init__.py', '"0.15.0"', '"0.16.0"'],
+  ['package.json', '"version": "0.16.0"', '"version": "0.17.0"'],
+  ['python/quorate/__init__.py', '"0.16.0"', '"0.17.0"'],
 ];
 
 /** Everything that `make build` reads. */

@@ -13,7 +13,7 @@
 import { majority } from '../../../raft/quorum.ts';
 import { shell } from '../../model/text/shell.ts';
 import { isOlderRelease } from '../../model/util/compare-releases.ts';
-import { OLDEST_DATA_VERSION, VERSIONS } from '../../model/versions.ts';
+import { OLDEST_DATA_VERSION, RELEASES } from '../../model/versions.ts';
 import type { Machine } from '../cluster-file.ts';
 import { runsManager, runsWorker } from '../layout.ts';
 import { getApiUrl, listChangedSettings, listManagerHosts } from '../settings.ts';
@@ -345,7 +345,7 @@ function* checkAgainstCluster(situation: Situation, cluster: LedCluster): Iterab
 /** Machines restart one at a time, so the new release would have to run beside the old release. */
 function* checkSkippedRelease({ reached, unreached, version }: Situation): Iterable<string> {
   const isOnlyMachine = reached.length + unreached.length === 1;
-  const previous = VERSIONS.releases.filter((release) => !isOlderRelease(version, release)).at(-2);
+  const previous = RELEASES.filter((release) => !isOlderRelease(version, release)).at(-2);
   if (isOnlyMachine || previous === undefined) return;
 
   const outdated = reached.filter(({ facts: { unit, started } }) => {

@@ -7,7 +7,13 @@ import {
   type VersionReport,
 } from '../../../../src/cluster/commands/cluster-version.ts';
 import { NODE_SPEC } from '../../../../src/model/node.ts';
-import { OLDEST_DATA_VERSION, VERSIONS, type Versions } from '../../../../src/model/versions.ts';
+import {
+  OLDEST_DATA_VERSION,
+  OWN_RELEASE,
+  RELEASES,
+  VERSIONS,
+  type Versions,
+} from '../../../../src/model/versions.ts';
 import { packageVersion } from '../../../../src/shared/package.ts';
 import { Cluster } from '../../../support/cluster/replicas.ts';
 import t from '../../../support/exact-tap.ts';
@@ -119,10 +125,10 @@ t.test(
   },
 );
 
-t.test('the newest version belongs to this release or an earlier one', async (t) => {
-  const parts = (release: string): number[] => release.split('.').map(Number);
-  const [newest, own] = [parts(VERSIONS.releases.at(-1) as string), parts(packageVersion())];
-  // The first of major, minor and patch in which the two differ decides.
-  const first = newest.findIndex((part, at) => part !== own[at]);
-  t.ok(first < 0 || (newest[first] as number) < (own[first] as number), `${newest} and ${own}`);
+t.test('every version belongs to a known release, and the last release is this one', async (t) => {
+  t.same(
+    VERSIONS.releases,
+    RELEASES.filter((release) => VERSIONS.releases.includes(release)),
+  );
+  t.equal(OWN_RELEASE, packageVersion().replace(/^(\d+\.\d+)\..*/, '$1.0'));
 });

@@ -299,6 +299,14 @@ t.test('a rolling upgrade cannot skip a release', async (t) => {
   t.match(upgrade('a1 w2', '0.14.0', runs('0.13.0-aaaa')), { refusals: [] });
   t.match(upgrade('a1 w2', '0.14.0', { ...runs('0.12.0-aaaa'), ...STOPPED }), { refusals: [] });
   t.match(upgrade('a3', '0.14.0'), { refusals: [] }, 'a single machine runs beside nothing');
+
+  // 0.16.0 has no cluster version of its own, and counts as a release all the same.
+  const fromOne = (from: string) => {
+    const facts = { a1: runs(`${from}-aaaa`), w2: runs(`${from}-aaaa`) };
+    return plan({ members: 'a1 w2', clusterVersion, facts, release: '0.16.0-cccc' });
+  };
+  t.match(fromOne('0.14.0'), refused('name 0.15.0 as the package first, and 0.16.0 in the next'));
+  t.same(fromOne('0.15.0').refusals, []);
 });
 
 t.test(

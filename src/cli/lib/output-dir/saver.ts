@@ -6,26 +6,23 @@
  * what a round does, so another command can continue at any time. The last round begins after the
  * job has ended, and decides whether everything is there.
  */
-import { join } from 'node:path';
 import type { Client } from '../../../client/client.ts';
-import { formatFirst, formatNames, pluralize } from '../../../model/text/counts.ts';
-import { shell } from '../../../model/text/shell.ts';
 import { QuorateError } from '../../../protocol/errors.ts';
 import type { TaskView } from '../../../protocol/schemas/tasks.ts';
 import type { WorkflowView } from '../../../protocol/schemas/workflows.ts';
 import { systemClock } from '../../../shared/clock.ts';
-import { tryParseObject, tryReadFile } from '../../../shared/try-read.ts';
-import { EXIT, formatErrorMessage } from '../../../terminal/exit.ts';
-import { printStderr } from '../../../terminal/output.ts';
 import { countEnded } from '../workflows/progress.ts';
 import {
-  type Element,
-  type ElementRecord,
-  type LogFlaw,
-  RECORD_FILE,
-  writeElement,
-} from './element.ts';
+  compareElement,
+  type Entry,
+  type Fetched,
+  isThere,
+  placeElement,
+  type Status,
+} from './compare.ts';
+import { type Element, writeElement } from './element.ts';
 import { FAILED, type OutputFolder, removeFolder } from './folder.ts';
+import { reportOutput } from './report.ts';
 
 /** Fetches begin in groups of half as many, so that they read their tasks with one request. */
 const MAX_CONCURRENT_FETCHES = 16;
@@ -35,34 +32,6 @@ const ROUND_PAUSE_MS = { perElement: 4, max: 60_000 };
 const DOWN_MS = 30_000;
 /** PERF: the elements that are fetched within this time share one sync. */
 const BATCH_MS = 1000;
-const MAX_NAMED = 50;
-
-/**
- * What the folder has of an element.
- *
- * - whole, or a `LogFlaw`: the element is there.
- * - unneeded: it was skipped, or was cancelled before it started.
- * - unfinished: it has not ended.
- * - unavailable: its node does not respond.
- * - gone: its node has lost its files, or the cluster no longer has its task.
- * - blocked: something else has its name in the folder.
- */
-type Status = 'whole' | LogFlaw | 'unneeded' | 'unfinished' | 'unavailable' | 'gone' | 'blocked';
-
-interface Entry extends Pick<Element, 'id' | 'state' | 'finishedAt' | 'nodeId'> {
-  readonly status: Status;
-  readonly isSkipped: boolean;
-}
-
-/** An element that has been written, and must be synced before it gets its name. */
-interface Fetched {
-  readonly partial: string;
-  readonly path: string;
-  readonly record: ElementRecord;
-}
-
-const isThere = (status: Status | undefined): boolean =>
-  status === 'whole' || status === 'masked' || status === 'partial';
 
 export class OutputSaver {
   /** How many elements the folder has. */
@@ -203,36 +172,8 @@ export class OutputSaver {
   }
 
   async #save(element: Element): Promise<Status | Fetched> {
-    const { id, state, finishedAt, startedAt, joined, name } = element;
-    const stored = [name, `${FAILED}/${name}`].flatMap((path) => this.#readRecord(path, id) ?? []);
-    const keepOnly = (kept: StoredElement | undefined): void => {
-      for (const other of stored) if (other !== kept) this.#folder.remove(other.path);
-    };
-
-    // The task has been deleted, and a saved failure may not have been its end.
-    if (state === null) {
-      const success = stored.find((record) => record.state === 'succeeded');
-      return success === undefined ? 'gone' : toStatus(success);
-    }
-    if (finishedAt === null || (state === 'cancelled' && startedAt === null)) {
-      keepOnly(undefined);
-      return finishedAt === null ? 'unfinished' : 'unneeded';
-    }
-
-    // PERF: a command that attaches again needs no request for an element that is there.
-    let current = stored.find(
-      (record) => record.finishedAt === finishedAt && record.state === state,
-    );
-    if (current === undefined) {
-      // A member that has joined another task through its unique key has that task's output.
-      const task = await this.#client.getTask(joined ?? id);
-      current = stored.find((record) => isSameEnd(record, task));
-      keepOnly(current);
-      if (task.finishedAt === null) return 'unfinished';
-      if (current === undefined) return this.#fetch(element, task);
-    }
-    keepOnly(current);
-    return toStatus(current);
+    const found = await compareElement(this.#client, this.#folder, element);
+    return typeof found === 'string' ? found : this.#fetch(element, found);
   }
 
   async #fetch(element: Element, task: TaskView): Promise<Status | Fetched> {
@@ -253,89 +194,12 @@ export class OutputSaver {
   async #placeBatch(): Promise<void> {
     const batch = this.#batch.splice(0);
     if (batch.length > 0) await this.#folder.flush();
-    for (const fetched of batch) this.#setEntry({ ...fetched.entry, status: this.#place(fetched) });
+    for (const fetched of batch)
+      this.#setEntry({ ...fetched.entry, status: placeElement(this.#folder, fetched) });
   }
 
-  #place({ partial, path, record }: Fetched): Status {
-    if (this.#folder.place(partial, path)) return toStatus(record);
-
-    // Usually another command has been faster.
-    removeFolder(partial);
-    const other = this.#readRecord(path, record.id);
-    return other !== null && isSameEnd(other, record) ? toStatus(other) : 'blocked';
-  }
-
-  #readRecord(path: string, id: string): StoredElement | null {
-    const text = tryReadFile(join(this.#folder.path, path, RECORD_FILE));
-    const record = tryParseObject<ElementRecord>(text);
-    return record?.id === id ? { ...(record as ElementRecord), path } : null;
-  }
-
-  /**
-   * Says what is missing after the last round, and returns the exit code for a job that has
-   * succeeded. With `asLog`, a log that is not a true copy is no error.
-   */
+  /** See `reportOutput`. */
   report(jobId: string, asLog: boolean): number {
-    const { path } = this.#folder;
-    const entries = [...this.#entries.values()];
-    const groups = Map.groupBy(entries, ({ status }) => status);
-    const wait = shell`quorate wait ${jobId} --output-dir ${path}`;
-
-    let isIncomplete = false;
-    for (const [status, group] of groups) {
-      const problem = describeProblem(status, group, wait);
-      if (problem === null) continue;
-      const isError = !(asLog && isThere(status));
-      const line = `${problem}. ${pluralize(group.length, 'task')}: ${formatFirst(group, MAX_NAMED, ({ id }) => id)}`;
-      printStderr(isError ? formatErrorMessage('outputFailed', line) : line);
-      isIncomplete ||= isError;
-    }
-
-    const failures = entries.filter(
-      ({ state, isSkipped }) => state === 'failed' || (state === 'cancelled' && !isSkipped),
-    );
-    const savedFailures = failures.filter(({ status }) => isThere(status)).length;
-    if (savedFailures > 0)
-      printStderr(`${join(path, FAILED)} has ${pluralize(savedFailures, 'task')} without success`);
-
-    // A workflow can succeed although a member with `allowFailure` has failed.
-    if (failures.length > 0) return EXIT.failed;
-    this.#folder.removeFailedIfEmpty();
-    return isIncomplete ? EXIT.outputFailed : EXIT.ok;
-  }
-}
-
-/** An element in the folder, and its path there. */
-type StoredElement = ElementRecord & { readonly path: string };
-
-const toStatus = ({ logFlaw }: ElementRecord): Status => logFlaw ?? 'whole';
-
-const isSameEnd = (
-  record: ElementRecord,
-  { epoch, state }: Pick<TaskView, 'epoch' | 'state'>,
-): boolean => record.epoch === epoch && record.state === state;
-
-function describeProblem(status: Status, group: readonly Entry[], wait: string): string | null {
-  const rerun = `'${shell`quorate rerun ${group[0]?.id ?? ''}`}'`;
-  const asLog = 'If stdout is only a log, add --as-log';
-
-  switch (status) {
-    case 'whole':
-    case 'unneeded':
-      return null;
-    case 'masked':
-      return `a secret was replaced by *** in stdout, which is therefore named stdout.masked. ${asLog}`;
-    case 'partial':
-      return `a part of the log is lost, so its files are named stdout.partial and stderr.partial. ${asLog}`;
-    case 'unfinished':
-      return `output is missing, because tasks have been retried meanwhile: '${wait}' waits for them`;
-    case 'unavailable': {
-      const nodes = formatNames('node', [...new Set(group.map(({ nodeId }) => nodeId ?? '?'))]);
-      return `output is missing, because there is no response from ${nodes}: '${wait}' fetches it later. If a disk is gone, run each task again, as with ${rerun}`;
-    }
-    case 'gone':
-      return `output is missing, because it has expired, or was lost or deleted: run each task again, as with ${rerun}`;
-    case 'blocked':
-      return `output is missing, because the folder has something else under its name: remove that, and run '${wait}'`;
+    return reportOutput(this.#folder, [...this.#entries.values()], jobId, asLog);
   }
 }

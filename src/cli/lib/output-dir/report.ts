@@ -1,0 +1,72 @@
+/** Tells the user what the output folder lacks, and what to do about it. */
+import { join } from 'node:path';
+import { formatFirst, formatNames, pluralize } from '../../../model/text/counts.ts';
+import { shell } from '../../../model/text/shell.ts';
+import { EXIT, formatErrorMessage } from '../../../terminal/exit.ts';
+import { printStderr } from '../../../terminal/output.ts';
+import { type Entry, isThere, type Status } from './compare.ts';
+import { FAILED, type OutputFolder } from './folder.ts';
+
+const MAX_NAMED = 50;
+
+/**
+ * Says what is missing after the last round, and returns the exit code for a job that has
+ * succeeded. With `asLog`, a log that is not a true copy is no error.
+ */
+export function reportOutput(
+  folder: OutputFolder,
+  entries: readonly Entry[],
+  jobId: string,
+  asLog: boolean,
+): number {
+  const { path } = folder;
+  const groups = Map.groupBy(entries, ({ status }) => status);
+  const wait = shell`quorate wait ${jobId} --output-dir ${path}`;
+
+  let isIncomplete = false;
+  for (const [status, group] of groups) {
+    const problem = describeProblem(status, group, wait);
+    if (problem === null) continue;
+    const isError = !(asLog && isThere(status));
+    const line = `${problem}. ${pluralize(group.length, 'task')}: ${formatFirst(group, MAX_NAMED, ({ id }) => id)}`;
+    printStderr(isError ? formatErrorMessage('outputFailed', line) : line);
+    isIncomplete ||= isError;
+  }
+
+  const failures = entries.filter(
+    ({ state, isSkipped }) => state === 'failed' || (state === 'cancelled' && !isSkipped),
+  );
+  const savedFailures = failures.filter(({ status }) => isThere(status)).length;
+  if (savedFailures > 0)
+    printStderr(`${join(path, FAILED)} has ${pluralize(savedFailures, 'task')} without success`);
+
+  // A workflow can succeed although a member with `allowFailure` has failed.
+  if (failures.length > 0) return EXIT.failed;
+  folder.removeFailedIfEmpty();
+  return isIncomplete ? EXIT.outputFailed : EXIT.ok;
+}
+
+function describeProblem(status: Status, group: readonly Entry[], wait: string): string | null {
+  const rerun = `'${shell`quorate rerun ${group[0]?.id ?? ''}`}'`;
+  const asLog = 'If stdout is only a log, add --as-log';
+
+  switch (status) {
+    case 'whole':
+    case 'unneeded':
+      return null;
+    case 'masked':
+      return `a secret was replaced by *** in stdout, which is therefore named stdout.masked. ${asLog}`;
+    case 'partial':
+      return `a part of the log is lost, so its files are named stdout.partial and stderr.partial. ${asLog}`;
+    case 'unfinished':
+      return `output is missing, because tasks have been retried meanwhile: '${wait}' waits for them`;
+    case 'unavailable': {
+      const nodes = formatNames('node', [...new Set(group.map(({ nodeId }) => nodeId ?? '?'))]);
+      return `output is missing, because there is no response from ${nodes}: '${wait}' fetches it later. If a disk is gone, run each task again, as with ${rerun}`;
+    }
+    case 'gone':
+      return `output is missing, because it has expired, or was lost or deleted: run each task again, as with ${rerun}`;
+    case 'blocked':
+      return `output is missing, because the folder has something else under its name: remove that, and run '${wait}'`;
+  }
+}

@@ -1,6 +1,9 @@
 /**
  * Mounts and VOLUMEs behind a symbolic link of the image. Docker 28.5.2, which the tests use with
  * `TEST_ENGINE=containerd`, refuses to copy files to or from such a container.
+ *
+ * If a worker is killed while it creates such a container, an unnamed image of a few KiB can stay
+ * behind, and keep the original image's layers until `docker image prune`. We accept that.
  */
 import { execSync } from 'node:child_process';
 import { mkdirSync, readFileSync, statSync, symlinkSync, writeFileSync } from 'node:fs';

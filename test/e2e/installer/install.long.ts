@@ -96,6 +96,7 @@ await runInBed(async (bed) => {
   await t.test('a prepare script that has rebooted the machine is not repeated', async (t) => {
     await configure({ prepare: './prepare.sh' }, [w3]);
     // The script only schedules a reboot, which stays pending until the test reboots the machine.
+    // Until then every installation fails, so a real script should end with `reboot`.
     await w3.run("printf '#!/bin/sh\\necho ran >> /root/ran; shutdown -r +60' > /root/prepare.sh");
     for (const time of ['first', 'second'])
       t.match(await install(w3), { code: 1, stderr: containing('is rebooting w3') }, time);

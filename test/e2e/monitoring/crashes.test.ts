@@ -166,6 +166,8 @@ t.test('a shutdown of which the leader has heard nothing is no crash', async (t)
     return must(node, 'the worker has registered').crashes?.count ?? 0;
   };
 
+  // signal-exit kills the process at once. On a very busy machine, the leader may then miss the
+  // worker's announcement, and charge its tasks an attempt unless it is back within its lease.
   for (const ending of ['signal', 'signal-exit', 'exit', 'early exit', 'close', 'kill'])
     t.equal(await countCrashesBefore(ending), 0, `before the ${ending}`);
   t.equal(await countCrashesBefore('kill'), 1, 'an old note does not excuse a later kill');

@@ -7,7 +7,7 @@
  * file is therefore given the target /.quorate-detour/top/data/db.ini, where `top` is a link. That
  * link leads to the container's root, so the program finds the file in its place. Only during a copy
  * does it lead to a writable directory instead. A running container does not notice that, because
- * its mounts have already been made.
+ * its mounts have already been made. A user's own `docker cp` still fails.
  */
 import { chmod, rename, rm, stat, symlink } from 'node:fs/promises';
 import { join } from 'node:path';

@@ -62,14 +62,14 @@ export const WORKFLOWS: readonly Mutant[] = [
   wrongRule(
     'retry-keeps-cleanup',
     'a retry does not rerun what ran despite the failure',
-    'cluster/commands/workflows/retry',
+    'cluster/commands/workflows/retry-members',
     'reopened.some(({ own }) => !own.links?.keepsFollowers)',
     'reopened.length < 0',
   ),
   wrongRule(
     'retry-overlaps',
     'a retry passes over a cleanup that still runs',
-    'cluster/commands/workflows/retry',
+    'cluster/commands/workflows/retry-members',
     '(isOutdated && node.isActive)',
     '(isOutdated && node.isEarlyEnd)',
   ),

@@ -12,7 +12,7 @@ import { listReopenedChildren } from './manual-retry.ts';
 
 /**
  * Limits the work of one command. If the search misses a descendant, that descendant still does not
- * run (workflows/retry.ts), and the retried task fails with `childFailed`.
+ * run (workflows/retry-members.ts), and the retried task fails with `childFailed`.
  */
 const MAX_SEARCHED_TASKS = 10_000;
 

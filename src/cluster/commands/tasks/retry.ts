@@ -6,7 +6,7 @@
  * 2. The workflow and then the test are *reopened*: they become pending again under their old ids
  *    (reopen.ts).
  * 3. At the end of this batch, and in later batches if necessary, the workflow visits its other
- *    members, and reopens the deploy (workflows/retry.ts).
+ *    members, and reopens the deploy (workflows/retry-members.ts).
  *
  * Automatic retries after a failed attempt are another matter, which `endAttempt` in finish.ts
  * decides.
@@ -31,8 +31,12 @@ import {
   findWorkflowToCheck,
 } from '../steps/abandoned-children.ts';
 import { endChildren, endStepBackoff, isCancelled } from '../steps/waits.ts';
-import { retryMembers, selectMembers } from '../workflows/retry.ts';
-import { findRollbackId, rejectAfterRollback, runsWorkAgain } from '../workflows/rollbacks.ts';
+import {
+  findRollbackId,
+  rejectAfterRollback,
+  runsWorkAgain,
+} from '../workflows/member-rollbacks.ts';
+import { retryMembers, selectMembers } from '../workflows/retry-members.ts';
 import { findOutermost, findSeparateRollback, toRoot } from '../workflows/separate-rollbacks.ts';
 import { recheckJoins } from '../workflows/unique-keys.ts';
 import { requeue } from './create.ts';

@@ -50,7 +50,7 @@ import {
   finishAs,
   MAX_WORK_PER_BATCH,
 } from './end-tasks.ts';
-import { retryNext } from './retry.ts';
+import { retryNext } from './retry-members.ts';
 import { finishLike, resolveKey } from './unique-keys.ts';
 
 /** This is never applied. It only gives the events of this work the action `workflow`. */

@@ -1,7 +1,7 @@
 /*
  * Suppose that `ship` and `refund` were submitted one after the other, and `refund` depends on `ship`
  * with `ranAndFailed`. No workflow holds both, so this is a *separate* rollback. As in a workflow
- * (rollbacks.ts), a retry of `ship` needs `afterRollback` once the refund has begun.
+ * (member-rollbacks.ts), a retry of `ship` needs `afterRollback` once the refund has begun.
  *
  * A separate rollback of any member counts for the whole workflow. So rollbacks are looked up by the
  * *root* of the failed task: its outermost workflow, or else the task itself.

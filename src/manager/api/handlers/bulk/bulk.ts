@@ -11,13 +11,13 @@ import { implement } from '../../api.ts';
 import { parseCursor } from '../cursors.ts';
 import type { HandlersOptions } from '../options.ts';
 import { requireLeadership } from '../read-consistency.ts';
+import { planRetry } from '../run-again/retry-by-filter.ts';
 import { toCancelReason } from '../tasks/cancel-reason.ts';
 import { createListSource } from '../tasks/list.ts';
 import { parseUpdate } from '../tasks/update.ts';
 import { planCancel } from './cancel.ts';
 import { BulkChange, type Planner, type Position, parseBulkPosition } from './change.ts';
 import { planDelete } from './delete.ts';
-import { planRetry } from './retry.ts';
 import { Selection } from './selection.ts';
 import { planUpdate } from './update.ts';
 

@@ -2,9 +2,9 @@
  * The leader's check before every retry, whether a user has named the task, a filter has selected it,
  * or it follows as a dependent. Suppose that the child `ship` has failed. It must not run again if:
  *
- * - A rollback has refunded the order (cluster/commands/workflows/rollbacks.ts).
+ * - A rollback has refunded the order (cluster/commands/workflows/member-rollbacks.ts).
  * - Its parent has given up on it (cluster/commands/steps/abandoned-children.ts).
- * - A newer task with its unique key has taken its place (outdated.ts).
+ * - A newer task with its unique key has taken its place (outdated-tasks.ts).
  *
  * The same goes for the workflows and parents above the task, which are its *lineage*, and a
  * newer task also forbids the retry of the workflow or parent that would run `ship` again.
@@ -33,7 +33,7 @@ import {
   findRollbackId,
   rejectAfterRollback,
   runsWorkAgain,
-} from '../../../../cluster/commands/workflows/rollbacks.ts';
+} from '../../../../cluster/commands/workflows/member-rollbacks.ts';
 import {
   findSeparateRollback,
   type Root,
@@ -55,8 +55,8 @@ import type { Refusal } from '../bulk/change.ts';
 import type { Search } from '../bulk/selection.ts';
 import { withCaller } from '../propose.ts';
 import { describeRejection } from '../rejections.ts';
-import { FinishedRollbacks } from './finished-rollbacks.ts';
-import { listKeyedBelow, OutdatedTasks } from './outdated.ts';
+import { listKeyedBelow, OutdatedTasks } from './outdated-tasks.ts';
+import { FinishedRollbacks } from './unmarked-rollbacks.ts';
 
 type Retry = CommandOf<'retry'>;
 export type RetryOptions = Pick<Retry, 'dependents' | 'fresh' | 'abortedSteps' | 'afterRollback'>;

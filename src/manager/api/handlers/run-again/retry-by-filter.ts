@@ -3,7 +3,7 @@
  * failed, then A is the cause, and B is a dependent. With `dependents`, B is retried along with A,
  * and so is a parent that has failed because of A.
  *
- * The search leaves out the tasks whose refusal it can foresee (tasks/retry-check.ts), so that a dry
+ * The search leaves out the tasks whose refusal it can foresee (check.ts), so that a dry
  * run shows them.
  */
 
@@ -18,15 +18,15 @@ import { queueOf } from '../../../../model/queue.ts';
 import type { Task } from '../../../../model/task.ts';
 import { getCause } from '../../../../model/workflow.ts';
 import { QuorateError } from '../../../../protocol/errors.ts';
+import type { Planner, Refusal, Target } from '../bulk/change.ts';
+import { requireRoom, type Search, type Selection } from '../bulk/selection.ts';
+import { type Candidate, RetryCheck, type RetryOptions } from './check.ts';
 import {
   findAwaitingParent,
   hasFailedBecauseOf,
   listEnclosingIds,
   mayFollowEnclosing,
-} from '../tasks/dependents.ts';
-import { type Candidate, RetryCheck, type RetryOptions } from '../tasks/retry-check.ts';
-import type { Planner, Refusal, Target } from './change.ts';
-import { requireRoom, type Search, type Selection } from './selection.ts';
+} from './who-follows.ts';
 
 const STATES = ['failed', 'cancelled'] as const;
 /** Checking the ancestors of a workflow reads several records. */
@@ -49,7 +49,7 @@ interface Found {
   readonly followed: Followed | null;
 }
 
-/** What leads to the dependents of a task (tasks/dependents.ts). */
+/** What leads to the dependents of a task (who-follows.ts). */
 interface Followed {
   readonly cause: TaskId;
   readonly enclosingIds: readonly TaskId[];

@@ -27,9 +27,9 @@ import type { Replica } from '../../../replica/replica.ts';
 import { type Caller, redactFor } from '../../../shared/roles.ts';
 import type { SubmitDeps } from '../../../tasks/spec.ts';
 import { requireTask } from '../read-consistency.ts';
-import { OutdatedTasks } from './outdated.ts';
-import { adviseResubmit } from './resubmit-element.ts';
-import { submitOne } from './submit.ts';
+import { adviseResubmit } from '../tasks/resubmit-element.ts';
+import { submitOne } from '../tasks/submit.ts';
+import { OutdatedTasks } from './outdated-tasks.ts';
 
 export async function rerunTask(
   deps: SubmitDeps,

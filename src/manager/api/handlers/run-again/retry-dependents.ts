@@ -21,13 +21,13 @@ import type { Caller } from '../../../shared/roles.ts';
 import type { Refusal } from '../bulk/change.ts';
 import { withCaller } from '../propose.ts';
 import { describeRejection } from '../rejections.ts';
+import { RetryCheck, type RetryOptions } from './check.ts';
 import {
   findAwaitingParent,
   hasFailedBecauseOf,
   listEnclosingIds,
   mayFollowEnclosing,
-} from '../tasks/dependents.ts';
-import { RetryCheck, type RetryOptions } from '../tasks/retry-check.ts';
+} from './who-follows.ts';
 
 const MAX_REPORTED_DEPENDENTS = 1000;
 const MAX_REPORTED_REJECTIONS = 100;
@@ -64,7 +64,7 @@ interface Cascade {
 const toReader = ({ state, finished }: Replica): Reader => ({ state, lookup: finished });
 
 /**
- * Returns the ids of the first dependents of the retried task (tasks/dependents.ts), except for tasks
+ * Returns the ids of the first dependents of the retried task (who-follows.ts), except for tasks
  * that the retry of its workflow reopens anyway. With `shouldRetry`, it retries all such tasks, in the
  * order in which they ended, and tells the accepted retries from the rejected ones.
  */

@@ -1,6 +1,6 @@
 /**
  * Retries tasks that the user has named. A retry has two parts: the command for the task itself, and
- * then the search for the tasks that had ended because of it (workflows/cascades.ts).
+ * then the search for the tasks that had ended because of it (retry-dependents.ts).
  */
 
 import { findTask } from '../../../../cluster/queries/views.ts';
@@ -20,9 +20,9 @@ import type { HandlersOptions } from '../options.ts';
 import { proposeOne, requireSuccess } from '../propose.ts';
 import { requireTask } from '../read-consistency.ts';
 import { findRecordedCall, identifyCall } from '../repeated-calls.ts';
-import { type Dependents, listOrRetryDependents } from '../workflows/cascades.ts';
-import { RetryCheck, type RetryOptions } from './retry-check.ts';
-import { readTaskView } from './view.ts';
+import { readTaskView } from '../tasks/view.ts';
+import { RetryCheck, type RetryOptions } from './check.ts';
+import { type Dependents, listOrRetryDependents } from './retry-dependents.ts';
 
 /** A retry whose command has been accepted, or whose task had succeeded already. */
 interface Begun {

@@ -4,6 +4,7 @@ import { devNull } from 'node:os';
 import { join, resolve } from 'node:path';
 import { parseArgs, promisify } from 'node:util';
 import { QuorateClient } from '../../src/client/index.ts';
+import { VERSIONS } from '../../src/model/versions.ts';
 import { fetchWith } from '../support/e2e/http.ts';
 import { packageRoot } from '../support/package-root.ts';
 import { waitFor } from '../support/wait.ts';
@@ -192,9 +193,6 @@ const NEW_FIELD: Feature = {
   body: { id: 'trial', trial: 'new', run: { type: 'exec', argv: ['true'] } },
 };
 
-/** Turns 0.12.1 into 0.12. A patch release never has a cluster version of its own. */
-const toMinor = (release: string): string => release.split('.').slice(0, 2).join('.');
-
 /** The feature is accepted only once the upgrade is finished, and the older build only before. */
 const finishing = (fleet: Fleet, feature: Feature | null, tell: (line: string) => void): Phase => {
   return async (stage) => {
@@ -270,7 +268,7 @@ export function runUpgrade(
   },
 ): Promise<HistoryRun> {
   const fleet = new Fleet(before, after, options.tell);
-  const hasNewVersion = toMinor(before.release) !== toMinor(after.release);
+  const hasNewVersion = options.feature !== null || VERSIONS.releases.includes(after.release);
   return runHistory({
     plan: {
       phases: [

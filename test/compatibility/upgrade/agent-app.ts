@@ -13,7 +13,6 @@ const { startAgent } = await import(join(import.meta.dirname, 'quorate/dist/lib/
 const { client, failed, close } = await startAgent({
   dataDir: join(import.meta.dirname, 'data'),
   handlers,
-  manager: { upgradeAfter: process.argv[2] },
 });
 
 void failed.then(() => process.exit(1));

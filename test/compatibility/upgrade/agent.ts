@@ -3,7 +3,6 @@ import { type ChildProcess, fork } from 'node:child_process';
 import { on, once } from 'node:events';
 import { join } from 'node:path';
 import type { QuorateClient } from '../../../src/client/index.ts';
-import { getNewestVersion, VERSIONS } from '../../../src/model/versions.ts';
 import { temporary } from '../../support/e2e/cluster.ts';
 import t, { type Test } from '../../support/exact-tap.ts';
 import { waitFor } from '../../support/wait.ts';
@@ -39,8 +38,8 @@ async function checkAgent(t: Test, overlaps: boolean): Promise<void> {
   const folder = temporary(t);
   const machine = new Machine(folder, 'app');
 
-  const start = async (upgradeAfter: string): Promise<ChildProcess> => {
-    const child = fork(join(machine.folder, 'agent-app.ts'), [upgradeAfter], {
+  const start = async (): Promise<ChildProcess> => {
+    const child = fork(join(machine.folder, 'agent-app.ts'), {
       serialization: 'advanced',
     });
     t.teardown(() => void child.kill('SIGKILL'));
@@ -53,7 +52,7 @@ async function checkAgent(t: Test, overlaps: boolean): Promise<void> {
     t.same(await once(child, 'exit'), [0, null], 'it stops cleanly');
   };
 
-  let app = await start('1d');
+  let app = await start();
   const work = new Workload(folder, toRemoteClient(app));
   const sagas = new SagaWorkload(work.client, () => readSagaFile(folder));
   const values = new ValueWorkload(work.client, () => readValueFile(folder));
@@ -63,12 +62,12 @@ async function checkAgent(t: Test, overlaps: boolean): Promise<void> {
     return ids.length > 0 && ids;
   });
 
-  const restart = async (upgradeAfter: string): Promise<void> => {
+  const restart = async (): Promise<void> => {
     await work.addLoad();
     await work.ledger.allowInterruptions(/./, async () => {
       const previous = app;
       if (!overlaps) await stop(previous);
-      app = await start(upgradeAfter);
+      app = await start();
       work.client = toRemoteClient(app);
       sagas.client = work.client;
       values.client = work.client;
@@ -77,13 +76,13 @@ async function checkAgent(t: Test, overlaps: boolean): Promise<void> {
     });
   };
 
-  const changeRelease = async (release: Release, upgradeAfter: string): Promise<void> => {
+  const changeRelease = async (release: Release): Promise<void> => {
     await work.startEndless(toOtherRelease(release));
     await sagas.begin(toOtherRelease(release));
-    await values.begin(toOtherRelease(release), 'old');
-    const family = await beginFamily(sagas, 'old');
+    await values.begin(toOtherRelease(release));
+    const family = await beginFamily(sagas);
     machine.install(release);
-    await restart(upgradeAfter);
+    await restart();
     await sagas.resume(t);
     await endFamily(t, sagas, family);
     await values.advance(t, release);
@@ -92,24 +91,16 @@ async function checkAgent(t: Test, overlaps: boolean): Promise<void> {
   };
 
   await work.enterStage(t, 'old');
-  await changeRelease('new', '1d');
-  await changeRelease('old', '1d');
-  const oldFamily = await beginFamily(sagas, 'old');
-  await changeRelease('new', '1s');
-  await waitFor('the new cluster version to take effect by itself', async () => {
-    const { clusterVersion } = await work.client.cluster.get();
-    return clusterVersion.number === getNewestVersion(VERSIONS);
-  });
+  const oldFamily = await beginFamily(sagas);
+  for (const release of ['new', 'old', 'new'] as const) await changeRelease(release);
 
-  await values.begin('new', 'new');
+  await values.begin('new');
   await values.advanceKeptRuns(t);
-  const newFamily = await beginFamily(sagas, 'new');
 
-  // The agent must also come back from the records of the new cluster version.
-  await restart('1s');
+  await restart();
   await values.advance(t, 'new');
   await values.finish(t);
-  for (const family of [oldFamily, newFamily]) await endFamily(t, sagas, family);
+  await endFamily(t, sagas, oldFamily);
   await work.drainAndJudge(t);
   if (!overlaps) t.same(await listNodes(), nodes, 'its node has kept its name');
   const crashed = (await work.client.nodes.list()).filter(({ crashes }) => crashes !== undefined);

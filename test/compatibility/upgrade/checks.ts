@@ -9,6 +9,6 @@ export const listParts: ListParts = () => [
     guards: [...REPLICATION, 'test/compatibility/upgrade', 'bench/baseline'],
     command: ['bash', 'test/compatibility/upgrade/run.sh'],
     tools: [...DOCKER, ...MACHINES, 'traefik', 'pebble', 'minio', 'chromium', 'git'],
-    variables: ['BASE', 'BASE_BUILD', 'OLDEST_BUILD', 'OLDER_BUILD'],
+    variables: ['BASE', 'BASE_BUILD', 'OLDER_BUILDS'],
   },
 ];

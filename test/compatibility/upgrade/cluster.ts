@@ -1,5 +1,5 @@
 /**
- * Follows docs/operations/upgrade.md on a cluster under load: up, back, up again, and finish.
+ * Follows docs/operations/upgrade.md on a cluster under load: up, back and up again.
  *
  * It needs root, Docker, Traefik, BusyBox, Pebble and MinIO. With a built clone of the previous
  * release, run it as:
@@ -13,8 +13,8 @@
  * - Each step of a failed saga is undone once, in reverse order. Nothing is undone in a saga that
  *   succeeds, or up to an irreversible step.
  * - A task gets the dates and bytes of its steps in the same form from its beginning to its end.
- * - Large inputs and results arrive unchanged, in Brotli and in zstd.
- * - A sweep is refused until the upgrade is finished, and then runs only on new workers.
+ * - Large inputs and results arrive unchanged.
+ * - A sweep brings back its files in every mix of releases.
  * - An effect repeats only after an attempt that the restart of its worker has interrupted.
  * - No period has more starts than its rate limit allows.
  * - No submit and no request to the application fails. Traefik does not retry.
@@ -26,7 +26,6 @@
  * - `quorate verify` finds the managers consistent after each restart.
  */
 import { join } from 'node:path';
-import { getNewestVersion, VERSIONS } from '../../../src/model/versions.ts';
 import { skipWithout } from '../../support/backups/stores.ts';
 import { type NetworkNode, rerunInOwnNetwork } from '../../support/containers/network-node.ts';
 import { temporary } from '../../support/e2e/cluster.ts';
@@ -91,25 +90,7 @@ async function changeWorker(t: Test, upgrade: Upgrade, node: NetworkNode, releas
   await verify(t, upgrade, `${node.name} is ${release}`);
 }
 
-async function finish(t: Test, upgrade: Upgrade): Promise<void> {
-  const { cluster, clients, run, restartManager } = upgrade.deployment;
-  const client = clients.new;
-  const { number } = (await client.cluster.get()).clusterVersion;
-  if (number === getNewestVersion(VERSIONS)) return t.comment('the cluster version stays');
-
-  t.match(await run('m1', 'status'), /^upgrade .* can come back until /m);
-  await upgrade.submitter.submitDuring(() => run('m1', 'upgrade', 'finish'));
-  t.match(await client.cluster.get(), { clusterVersion: { number: getNewestVersion(VERSIONS) } });
-  await verify(t, upgrade, 'the upgrade is finished');
-
-  const leader = await cluster.leader();
-  const refused = await restartManager(leader, 'old');
-  t.match(await cluster.stopsItself(refused), { code: 78 }, 'the old release cannot come back');
-  t.match(refused.lastLines(), /Start Quorate \S+ or a newer release/);
-  await (await restartManager(leader, 'new')).ready;
-}
-
-/** The guide's way back from a finished upgrade begins with this backup. */
+/** The guide begins an upgrade with this backup. */
 async function checkBackup(t: Test, { folder, clients, run }: Deployment): Promise<void> {
   const file = join(folder, 'before-upgrade.backup');
   const before = await clients.old.listTasks();
@@ -164,34 +145,31 @@ async function checkUpgrade(t: Test): Promise<void> {
   for (const release of ['new', 'old', 'new'] as const) {
     const previous = release === 'new' ? 'old' : 'new';
     for (const { name } of nodes) await work.startEndless(previous, name);
-    await values.begin(previous, 'old');
+    await values.begin(previous);
     await changeManagers(t, upgrade, release);
     await values.advance(t, previous);
-    await checkFeatures({ managers: release, worker: previous, isFinished: false });
+    await checkFeatures({ managers: release, worker: previous });
     for (const node of nodes) await changeWorker(t, upgrade, node, release);
     await values.advance(t, release);
 
     work.client = clients[release];
-    if (release === 'old')
-      t.match(await work.client.cluster.get(), { clusterVersion: { next: null } });
+    t.match(await work.client.cluster.get(), { clusterVersion: { number: 12, next: null } });
 
     webVersion += 1;
     await Promise.all([work.enterStage(t, release), applyFiles()]);
     await containers.noteUpdate();
-    await checkFeatures({ managers: release, worker: release, isFinished: false });
+    await checkFeatures({ managers: release, worker: release });
     await verify(t, upgrade, `all is ${release}, and the application was updated`);
   }
 
-  await values.begin('new', 'old');
-  await finish(t, upgrade);
-  // The new client writes zstd from now on, which the old client must read at the end.
+  // The old client must read at the end what the new client has written.
   values.client = clients.new;
-  await values.begin('new', 'new');
+  await values.begin('new');
   values.client = clients.old;
   await values.advance(t, 'new');
   await applyFiles();
 
-  // Old clients and workers must also work with the new cluster version.
+  // Old clients and workers must also work with new managers.
   work.client = clients.old;
   await work.enterStage(t, 'new');
   await verify(t, upgrade, 'the files were applied once more');
@@ -199,7 +177,7 @@ async function checkUpgrade(t: Test): Promise<void> {
   const useOldWorker = async (): Promise<void> => {
     for (const release of ['old', 'new'] as const) {
       await changeWorker(t, upgrade, nodes[0] as NetworkNode, release);
-      await checkFeatures({ managers: 'new', worker: release, isFinished: true });
+      await checkFeatures({ managers: 'new', worker: release });
     }
   };
   await Promise.all([work.outlastQuota(), useOldWorker()]);
@@ -220,7 +198,6 @@ async function checkUpgrade(t: Test): Promise<void> {
   await lastingFeatures.cleanUp();
   await work.drainAndJudge(t);
 
-  // The records that only the new cluster version has must also survive a restart.
   await changeManagers(t, upgrade, 'new');
   await verify(t, upgrade, 'every task has ended');
 

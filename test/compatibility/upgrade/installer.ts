@@ -1,7 +1,7 @@
 /**
  * The previous release's `quorate cluster apply` creates a cluster on machines with systemd. That
  * cluster then goes up, back and up again, while sagas keep coming, and tasks with dates and bytes
- * wait. Once the upgrade is finished, its machines run a sweep.
+ * wait. After each change, its machines run a sweep.
  */
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
@@ -19,7 +19,7 @@ import {
   toOtherRelease,
 } from './machine.ts';
 import { SagaWorkload } from './saga-workload.ts';
-import { SweepJob, TOO_EARLY } from './sweep-job.ts';
+import { SweepJob } from './sweep-job.ts';
 import { ValueWorkload } from './value-workload.ts';
 import { repeat } from './workload.ts';
 
@@ -131,8 +131,8 @@ await runInBed(async (bed) => {
 
     for (const [command, release] of CHANGES) {
       await Promise.all(nodes.map((node) => sagas.begin(toOtherRelease(release), node)));
-      await values.begin(toOtherRelease(release), 'old');
-      const family = await beginFamily(sagas, 'old', { parent: 'w4' });
+      await values.begin(toOtherRelease(release));
+      const family = await beginFamily(sagas, { parent: 'w4' });
       t.match(await apply(command, release), { code: 0, stderr: '' });
       for (const version of await runEverywhere('quorate --version'))
         t.match(version, containing(readReleaseNumber(release)));
@@ -140,25 +140,17 @@ await runInBed(async (bed) => {
       await endFamily(t, sagas, family);
       await values.advance(t, release);
 
+      const sweep = new SweepJob(dirname(bed.home), `sweep-${command}-${release}`);
+      t.match(await run(command, 'run', ...sweep.toArgs(...sweep.toOutputFlags())), { code: 0 });
+      sweep.checkOutput(t);
+
       t.match(await apply(release, release), UNCHANGED);
       t.match(await run(release, 'verify'), { code: 0 });
     }
 
-    await values.begin('new', 'old');
-    const oldFamily = await beginFamily(sagas, 'old', { parent: 'w4' });
-    const sweep = new SweepJob(dirname(bed.home), 'sweep');
-    const runSweep = () => run('new', 'run', ...sweep.toArgs(...sweep.toOutputFlags()));
-    t.match(await runSweep(), TOO_EARLY);
-
-    t.match(await run('new', 'upgrade', 'finish'), { code: 0 });
-    t.match(await runSweep(), { code: 0 });
-    sweep.checkOutput(t);
-    await endFamily(t, sagas, oldFamily);
-    await endFamily(t, sagas, await beginFamily(sagas, 'new', { parent: 'w4' }));
-
-    // The new client writes zstd from now on, which the old client must read.
+    // The old client must read what the new client has written.
     values.client = await connect('new');
-    await values.begin('new', 'new');
+    await values.begin('new');
     await values.client.close();
     values.client = client;
     await values.advance(t, 'new');
@@ -167,12 +159,6 @@ await runInBed(async (bed) => {
     const { count, errors } = await stopLoad();
     t.same(errors.slice(0, 10), [], `${errors.length} of ${count} rounds of submits have failed`);
     await sagas.judgeLoad(t);
-  });
-
-  await t.test('after the finish, neither command installs the old release', async (t) => {
-    for (const command of ['new', 'old'] as const)
-      t.match(await apply(command, 'old'), { code: 1, stderr: containing('cannot read the data') });
-    t.match(await apply('new', 'new'), UNCHANGED);
   });
 
   await t.test('the nodes have kept their names, and nothing has crashed', async (t) => {

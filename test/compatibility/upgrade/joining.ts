@@ -12,11 +12,11 @@ t.setTimeout(0);
 const OLD = toMain(BUILDS.old);
 const MANAGERS = [1, 2, 3];
 
-async function found(t: Test, main: string, managerArgs: string[] = []) {
+async function found(t: Test, main: string) {
   const cluster = await LocalCluster.start({
     managers: MANAGERS.length,
     workers: [],
-    managerArgs: ['--replace-after', '2s', ...managerArgs],
+    managerArgs: ['--replace-after', '2s'],
     directory: temporary(t),
     mainOf: () => main,
     plainText: 'the managers join again without tokens',
@@ -65,8 +65,8 @@ t.test('the previous release founds a cluster', { timeout: 0 }, async (t) => {
   await expectAgreement(t, cluster, 'the previous release joins under this build');
 });
 
-t.test('this build founds a cluster at the previous version', { timeout: 0 }, async (t) => {
-  const cluster = await found(t, CLI, ['--disable-controller', 'version']);
+t.test('this build founds a cluster', { timeout: 0 }, async (t) => {
+  const cluster = await found(t, CLI);
 
   await (await rejoin(t, cluster, OLD)).child.ready;
   await expectAgreement(t, cluster, 'the previous release replays the log');

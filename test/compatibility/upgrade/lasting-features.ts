@@ -1,7 +1,6 @@
 /**
  * Checks features that both releases have, and that must therefore work in every mix of the two.
  * Several checks continue with what the previous stage has stored, such as the backup of a volume.
- * Only the sweep is new, and is refused until the upgrade is finished.
  */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -12,7 +11,7 @@ import { startReceiver } from '../../support/e2e/receiver.ts';
 import type { Test } from '../../support/exact-tap.ts';
 import type { Deployment } from './deployment.ts';
 import { getOutcome, type Stage } from './stage.ts';
-import { SweepJob, TOO_EARLY } from './sweep-job.ts';
+import { SweepJob } from './sweep-job.ts';
 import { poll } from './workload.ts';
 
 const onNode = (id: string) => [{ label: 'node.id', operator: 'in' as const, values: [id] }];
@@ -76,7 +75,7 @@ export class LastingFeatures {
     await this.#checkAbortedStep();
     await this.#checkStream();
     await this.#checkPipedCommand();
-    await this.#checkSweep(stage);
+    await this.#checkSweep();
   }
 
   /** Ends the problem that `prepare` has caused. */
@@ -184,7 +183,7 @@ export class LastingFeatures {
     await this.#remove(id);
   }
 
-  /** For a pipe, the new command sends an option that needs a finished upgrade. */
+  /** For a pipe, the command sends an option. */
   async #checkPipedCommand(): Promise<void> {
     const args = ['run', '--constraint', 'node.id=w1', '--', 'echo', 'piped'];
     this.#t.match(await this.#deployment.runRelease('new', ...args), {
@@ -193,17 +192,12 @@ export class LastingFeatures {
     });
   }
 
-  /** The elements run in containers. While w1 is old, only w2 can take them. */
-  async #checkSweep({ worker, isFinished }: Stage): Promise<void> {
+  /** The elements run in containers. */
+  async #checkSweep(): Promise<void> {
     const job = new SweepJob(this.#deployment.folder, `sweep-${++this.#count}`);
     const args = job.toArgs('--image', IMAGE, ...job.toOutputFlags());
-    const result = await this.#deployment.runRelease('new', 'run', ...args);
-    if (!isFinished) return void this.#t.match(result, TOO_EARLY);
-
-    this.#t.match(result, { code: 0 });
+    this.#t.match(await this.#deployment.runRelease('new', 'run', ...args), { code: 0 });
     job.checkOutput(this.#t);
-    const nodes = (await this.#client.workflows.listTasks(job.id)).map(({ nodeId }) => nodeId);
-    if (worker === 'old') this.#t.same(new Set(nodes), new Set(['w2']));
   }
 
   /** The ledger would take a task that has not succeeded for a fault. */

@@ -1,6 +1,6 @@
 /**
  * Large inputs and results between the clients and workers of both releases, at each stage of an
- * upgrade. The old ones keep running after it has finished, although they cannot read zstd.
+ * upgrade.
  */
 import { deepStrictEqual } from 'node:assert';
 import { join } from 'node:path';
@@ -40,7 +40,7 @@ async function checkPayloads(t: Test): Promise<void> {
   const mixed = await startMixedCluster(t, temporary(t), {
     plainText: 'the clients and workers of this test have no tokens',
   });
-  const { cluster, run, verify, lead, changeManager } = mixed;
+  const { cluster, verify, lead, changeManager } = mixed;
   const managers = MANAGERS.map((id) => cluster.addressOf(id));
   const clients = {
     old: await startApplication(t, 'old', managers),
@@ -70,8 +70,7 @@ async function checkPayloads(t: Test): Promise<void> {
     await verify(stage);
   };
 
-  /** The clients and workers change their encodings while their calls are under way. */
-  const finishUnderLoad = async (): Promise<void> => {
+  const upgradeLastUnderLoad = async (): Promise<void> => {
     const stops = RELEASES.flatMap((sender) =>
       RELEASES.map((worker) =>
         repeat(t, 10, async () => {
@@ -79,11 +78,11 @@ async function checkPayloads(t: Test): Promise<void> {
         }),
       ),
     );
-    await run('upgrade', 'finish');
+    await changeManager(1, 'new');
     await lead(3);
     for (const stop of stops) {
       const { count, errors } = await stop();
-      t.same(errors, [], `${count} calls around the finish`);
+      t.same(errors, [], `${count} calls around the last restart`);
     }
   };
 
@@ -91,18 +90,15 @@ async function checkPayloads(t: Test): Promise<void> {
   for (const id of [2, 3]) await changeManager(id, 'new');
   await lead(2);
   await playStage('a new leader has an old follower');
-  await changeManager(1, 'new');
-  await finishUnderLoad();
-  await playStage('the upgrade is finished');
+  await upgradeLastUnderLoad();
+  await playStage('all managers are new');
   for (const id of MANAGERS) await changeManager(id, 'new');
   await playStage('the managers have read their records again');
 
   const headers = { 'x-quorate-payloads': '1', 'x-quorate-zstd': '1' };
-  for (const [encoding, task] of Object.entries({ br: tasks.at(0), zstd: tasks.at(-1) })) {
-    const stored = await fetch(`${managers[0]}/v1/tasks/${task?.id}`, { headers });
-    const encoded = { payload: { encoding } };
-    t.match(await stored.json(), { run: encoded, result: encoded }, `the test has met ${encoding}`);
-  }
+  const stored = await fetch(`${managers[0]}/v1/tasks/${tasks.at(-1)?.id}`, { headers });
+  const encoded = { payload: { encoding: 'zstd' } };
+  t.match(await stored.json(), { run: encoded, result: encoded }, 'the test has met zstd');
 }
 
 t.test('each release reads the large values of the other', { timeout: 0 }, checkPayloads);

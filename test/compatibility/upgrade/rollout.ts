@@ -197,10 +197,8 @@ async function checkRollouts(t: Test): Promise<void> {
   for (const name of SERVICES) await site.client.services.waitFor(`jobs.${name}`);
   await expectVersion(t, site, 3);
 
-  await rollOutDuring(t, site, { number: 4, sdk: NEW }, () => succeed('upgrade', 'finish'));
+  await rollOutDuring(t, site, { number: 4, sdk: NEW }, () => changeManagers(NEW));
 
-  // The broken worker has the previous release's SDK. So does the worker that it is compared with,
-  // which has registered at the old cluster version.
   const startedAt = performance.now();
   const { code, stderr } = await deploy(site, { number: 5, sdk: NEW, isBroken: true });
   t.comment(stderr);

@@ -1,15 +1,15 @@
 /**
- * Three managers go up, back, up again and through `upgrade finish`, while sagas keep coming. The two
- * workers run different releases, and swap them after each of those changes.
+ * Three managers go up, back and up again, while sagas keep coming. The two workers run different
+ * releases, and swap them after each of those changes.
  */
 import { temporary } from '../../support/e2e/cluster.ts';
 import t, { type Test } from '../../support/exact-tap.ts';
-import { beginFamily, endFamily, judgeFamily, startChildren } from './families.ts';
+import { beginFamily, endFamily } from './families.ts';
 import { failParcel, shipParcel } from './irreversible.ts';
 import { importSdk, type Release, toOtherRelease } from './machine.ts';
 import { MANAGERS, startMixedCluster } from './mixed-cluster.ts';
 import { readSagaFile, SagaWorkload } from './saga-workload.ts';
-import { poll, repeat } from './workload.ts';
+import { repeat } from './workload.ts';
 
 t.setTimeout(0);
 
@@ -32,9 +32,7 @@ async function checkSagas(t: Test): Promise<void> {
     await forEachWorker((node, release) => sagas.begin(release, node));
     const parcels = await Promise.all([...workers.keys()].map((node) => shipParcel(sagas, node)));
     const families = await Promise.all(
-      [...workers.keys()].map((node) =>
-        beginFamily(sagas, 'old', { parent: node, children: node }),
-      ),
+      [...workers.keys()].map((node) => beginFamily(sagas, { parent: node, children: node })),
     );
     await change();
     await forEachWorker((node, release) => changeWorker(node, toOtherRelease(release)));
@@ -54,24 +52,8 @@ async function checkSagas(t: Test): Promise<void> {
       await changeManager(leader, release);
     });
 
-  await cross('the upgrade is finished', () => run('upgrade', 'finish'));
-
-  // The workers have swapped four times, so w1 is old. A parent that begins there keeps the old rules.
-  await endFamily(t, sagas, await beginFamily(sagas, 'old', { parent: 'w1', children: 'w2' }));
-
-  const family = await beginFamily(sagas, 'new', { parent: 'w2', children: 'w1' });
-  await startChildren(sagas, family);
-  await poll('both children to avoid the old worker', async () => {
-    const children = await Promise.all(
-      ['courier', 'clerk'].map((handler) => client.listTasks({ handler, state: 'pending' })),
-    );
-    const reasons = await Promise.all(children.flat().map(({ id }) => client.explain(id)));
-    return (
-      reasons.filter((reason) => JSON.stringify(reason).includes('workerOutdated')).length === 2
-    );
-  });
-  await changeWorker('w1', 'new');
-  await judgeFamily(t, sagas, family);
+  await endFamily(t, sagas, await beginFamily(sagas, { parent: 'w1', children: 'w2' }));
+  await endFamily(t, sagas, await beginFamily(sagas, { parent: 'w2', children: 'w1' }));
 
   const { count, errors } = await stopLoad();
   t.same(errors.slice(0, 10), [], `${errors.length} of ${count} rounds of submits have failed`);

@@ -79,7 +79,7 @@ t.test('three managers', { timeout: 0 }, async (t) => {
 
   const args = ['worker', '--node', 'w2', ...cluster.tlsArgs('worker')];
   const worker = await cli(t, args, { main: toMain(OLDEST), managers: cluster.addresses });
-  t.match(worker.stderr, /older than Quorate 0\.14\.0.*#skip-releases/s);
+  t.match(worker.stderr, /older than Quorate 0\.15\.0.*#skip-releases/s);
 
   await Promise.all([cluster.startManager(3).ready, cluster.startWorker('w1').ready]);
   await checkMachineStory(t, client, { nodes: ['w1'], release: RELEASE });

@@ -6,7 +6,6 @@ export interface Stage {
   readonly managers: Release;
   /** The release of the workers on which the checks run. */
   readonly worker: Release;
-  readonly isFinished: boolean;
 }
 
 /** Resolves to 'accepted', or to the code of the call's error. */

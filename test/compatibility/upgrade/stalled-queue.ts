@@ -51,7 +51,6 @@ async function startCluster(t: Test, handlers = 'handlers.ts') {
 
   return {
     cluster,
-    machine,
     workerMachine,
     listReceived,
 
@@ -85,8 +84,7 @@ async function startCluster(t: Test, handlers = 'handlers.ts') {
 }
 
 async function checkRollback(t: Test): Promise<void> {
-  const { cluster, machine, listReceived, setChannel, changeRelease, skipTimeUntil } =
-    await startCluster(t);
+  const { cluster, listReceived, setChannel, changeRelease, skipTimeUntil } = await startCluster(t);
   const { client } = cluster;
 
   await setChannel('/first');
@@ -109,7 +107,6 @@ async function checkRollback(t: Test): Promise<void> {
   await setChannel('/second');
 
   await changeRelease('new');
-  t.match(await quorate(machine, cluster, ['upgrade', 'finish']), { code: 0 });
   await skipTimeUntil('/second', 'queueStalled firing');
 
   await client.cancel('hung');

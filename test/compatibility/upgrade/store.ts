@@ -1,6 +1,6 @@
 /**
  * The previous release backs up a cluster and its volumes to a store, and then all machines are
- * lost. This build restores everything from that store, and finishes the upgrade.
+ * lost. This build restores everything from that store.
  */
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -103,7 +103,6 @@ async function checkStore(t: Test): Promise<void> {
     t.equal(readFileSync(fileIn('w2', volume), 'utf8'), `the data of ${volume}`, volume);
 
   // The cluster is still paused, so the newest dump is still that of the previous release.
-  await succeed('upgrade', 'finish');
   await succeed('volumes', 'restore', 'notes.db', '--test', ...withKey);
 
   await client.cluster.resume();

@@ -52,14 +52,13 @@ export class Submitter {
     await Promise.all([id, id, id].map((same) => this.#client.getTask(same)));
   }
 
-  /** Such an input is in Brotli until the upgrade is finished, and in zstd afterwards. */
   async #submitLarge(): Promise<void> {
     const input = `large ${++this.#count} `.repeat(1000);
     const [echoed] = (await this.#client.run('echo', input)) as unknown[];
     if (echoed !== input) throw new Error('a large input has changed');
   }
 
-  /** Keeps submitting while a manager restarts, or the upgrade finishes. The socket is open before. */
+  /** Keeps submitting while a manager restarts. The socket is open before. */
   async submitDuring(change: () => Promise<unknown>): Promise<void> {
     await this.checkSocket();
 
@@ -71,10 +70,6 @@ export class Submitter {
     this.#t.same((await stopLarge()).errors, [], 'no large input has failed');
   }
 
-  /**
-   * The client must get a socket. Only a manager of 0.14.0 offers none, because it takes our header
-   * for zstd as a sign that somebody observes the requests.
-   */
   async checkSocket(): Promise<void> {
     // This ends the pause that follows if a manager has stopped while the socket was opening.
     this.#nowMs += HOUR_MS;
@@ -82,10 +77,10 @@ export class Submitter {
       await this.#submit();
       const { address, usedSocket } = this.#transport.lastSubmit;
       const { version } = await this.#client.cluster.getAt(address);
-      return (usedSocket || version === '0.14.0') && { version, usedSocket };
+      return usedSocket && version;
     };
     const seen = await waitFor('a submit over a socket', submitAndLook);
 
-    this.#t.pass(`the last submit: ${JSON.stringify(seen)}`);
+    this.#t.pass(`a manager of ${seen} has offered a socket`);
   }
 }

@@ -1,14 +1,10 @@
 /** A sweep as docs/guides/batch-jobs.md shows it. It sends a script, and collects a file for each line. */
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { EXIT } from '../../../src/terminal/exit.ts';
 import type { Test } from '../../support/exact-tap.ts';
 
 const LINES = ['alpha', 'two words', 'ümlaut', '4', 'five', 'six'];
 const SCRIPT = 'mkdir out; echo "$QUORATE_ARRAY_INPUT" > out/line.csv; echo "$QUORATE_ARRAY_INDEX"';
-
-/** What the command prints for a sweep until the upgrade is finished. */
-export const TOO_EARLY = { code: EXIT.conflict, stderr: /\[upgradeUnfinished\]/ };
 
 export class SweepJob {
   readonly id: string;

@@ -26,8 +26,6 @@ const MAX_ROUNDS_UNTIL_KEPT = 10;
 
 interface Diary {
   readonly id: string;
-  /** A task has the new rules only if it has begun on a new worker after the upgrade was finished. */
-  readonly rules: Release;
   readonly isLong: boolean;
   /** The release on which each round must have run. */
   readonly rounds: Release[];
@@ -76,12 +74,12 @@ export class ValueWorkload {
   }
 
   /** Starts a short and a long task. The workers that can take them must run `release`. */
-  async begin(release: Release, rules: Release): Promise<void> {
+  async begin(release: Release): Promise<void> {
     // A new client begins with Brotli, and uses zstd only after the response to such a submit.
     for (const isLong of [false, true]) {
       const input: DiaryInput = { emptySteps: isLong ? LONG_HISTORY : 0, cover: COVER };
       const { id } = await this.client.submit('diary', input);
-      const diary = { id, rules, isLong, rounds: [release] };
+      const diary = { id, isLong, rounds: [release] };
       this.#diaries.push(diary);
       await this.#untilSuspended(diary);
     }
@@ -89,15 +87,7 @@ export class ValueWorkload {
 
   /** Plays one more round of each task. The workers that can take them must run `release`. */
   async advance(t: Test, release: Release): Promise<void> {
-    const advanceOne = async (diary: Diary): Promise<void> => {
-      if (diary.rules === 'old' || release === 'new') return this.#playRound(diary, release);
-
-      await this.#signal(diary);
-      await poll(`${diary.id} to avoid the old worker`, async () =>
-        JSON.stringify(await this.client.explain(diary.id)).includes('workerOutdated'),
-      );
-    };
-    await Promise.all(this.#diaries.map(advanceOne));
+    await Promise.all(this.#diaries.map((diary) => this.#playRound(diary, release)));
     this.#judge(t, `a round on the ${release} release`);
   }
 
@@ -117,7 +107,7 @@ export class ValueWorkload {
     this.#judge(t, 'the rounds of kept runs');
   }
 
-  /** Lets every task end. A new worker must be available. */
+  /** Lets every task end. */
   async finish(t: Test): Promise<void> {
     const finishOne = async (diary: Diary) => {
       await this.#signal(diary, 'end');

@@ -1,7 +1,6 @@
 /**
  * Uses the features whose records have changed lately. A leader of this build writes them, and
- * managers of the previous release must reach the same state. So a new option is refused, and a new
- * rule stays off, until the upgrade is finished.
+ * managers of the previous release must reach the same state.
  */
 import { packFiles, type QuorateClient } from '../../../src/client/index.ts';
 import type { Test } from '../../support/exact-tap.ts';
@@ -16,8 +15,6 @@ interface Scene {
   readonly node: string;
   /** Differs from use to use. */
   readonly name: string;
-  /** Whether the new cluster version has taken effect. */
-  readonly isFinished: boolean;
 }
 
 const sh = (script: string) => ({ type: 'exec' as const, argv: ['sh', '-c', script] });
@@ -119,7 +116,7 @@ async function overlapSchedule({ client, name }: Scene): Promise<void> {
   await client.schedules.pause(name);
 }
 
-async function moveFiles({ t, client, name, isFinished }: Scene): Promise<void> {
+async function moveFiles({ t, client, name }: Scene): Promise<void> {
   const archive = await packFiles('stage.ts', { cwd: import.meta.dirname });
   const sending = { run: sh('test -f stage.ts'), archive };
   const collecting = { run: { ...sh('touch made'), collect: ['made'] } };
@@ -145,20 +142,17 @@ async function moveFiles({ t, client, name, isFinished }: Scene): Promise<void> 
       return client.schedules.run(`${name}-applied`);
     },
   };
-  for (const [what, use] of Object.entries(uses)) {
-    const outcome = await use().then(toEnd, (error) => error.code);
-    t.equal(outcome, isFinished ? 'succeeded' : 'upgradeUnfinished', what);
-  }
+  for (const [what, use] of Object.entries(uses))
+    t.equal(await use().then(toEnd), 'succeeded', what);
 }
 
-async function runByHand({ t, client, name, isFinished }: Scene): Promise<void> {
+async function runByHand({ t, client, name }: Scene): Promise<void> {
   await client.schedules.upsert(`${name}-manual`, { every: '1d', task: { run: sh('true') } });
   const { id } = await client.schedules.run(`${name}-manual`);
   const { startedBy } = await client.waitFor(id);
-  t.equal(startedBy !== undefined, isFinished, 'the caller of a manual run');
+  t.ok(startedBy, 'the caller of a manual run');
 }
 
-/** The leader also finds a rollback that has left no mark, so this check needs no finished upgrade. */
 async function retryAfterSeparateRollback({ t, client }: Scene): Promise<void> {
   const { id } = await client.submit({ run: sh('false'), maxAttempts: 1 });
   const refund = await client.submit({ run: sh('true'), dependsOn: [{ id, on: 'ranAndFailed' }] });
@@ -169,7 +163,6 @@ async function retryAfterSeparateRollback({ t, client }: Scene): Promise<void> {
   await client.waitFor(id);
 }
 
-/** Until the upgrade is finished, the record keeps the error, and only the view leaves it out. */
 async function deleteFailedMember({ t, client, name }: Scene): Promise<void> {
   const run = { type: 'handler', name: 'fails', input: 'no mailbox ann' } as const;
   const { id } = await client.workflows.submit({
@@ -183,7 +176,7 @@ async function deleteFailedMember({ t, client, name }: Scene): Promise<void> {
   t.notMatch(members, /no mailbox ann/, 'the error of a deleted member');
 }
 
-async function retryWithoutDependency({ t, client, isFinished }: Scene): Promise<void> {
+async function retryWithoutDependency({ t, client }: Scene): Promise<void> {
   const dependency = await client.submit('echo', null);
   const options = { dependsOn: [dependency.id], maxAttempts: 1 };
   const { id } = await client.submit('fails', 'busy', options);
@@ -191,15 +184,11 @@ async function retryWithoutDependency({ t, client, isFinished }: Scene): Promise
   await client.deleteTask(dependency.id);
 
   const outcome = await getOutcome(client.retry(id));
-  t.equal(
-    outcome,
-    isFinished ? 'accepted' : 'dependencyNotFound',
-    'a retry without its dependency',
-  );
+  t.equal(outcome, 'accepted', 'a retry without its dependency');
   await client.waitFor(id);
 }
 
-async function renameStep({ t, client, node, isFinished }: Scene): Promise<void> {
+async function renameStep({ t, client, node }: Scene): Promise<void> {
   const { id } = await client.submit('renamesStep', null, {
     ...pinTo(node),
     backoff: { delay: 1 },
@@ -209,11 +198,11 @@ async function renameStep({ t, client, node, isFinished }: Scene): Promise<void>
     if (state === 'succeeded') return state;
     return attempts.some(({ outcome }) => outcome === 'postponed') && 'postponed';
   });
-  t.equal(outcome, isFinished ? 'postponed' : 'succeeded', 'a task with a renamed step');
+  t.equal(outcome, 'postponed', 'a task with a renamed step');
   await getOutcome(client.cancel(id));
 }
 
-async function pauseSharedGroup({ t, client, name, isFinished }: Scene): Promise<void> {
+async function pauseSharedGroup({ t, client, name }: Scene): Promise<void> {
   const [shared, queue] = [`${name}-shop`, `${name}-orders`];
   await client.queues.upsert(shared, { concurrency: 1 });
   await client.queues.upsert(queue, { limitedBy: shared });
@@ -221,12 +210,8 @@ async function pauseSharedGroup({ t, client, name, isFinished }: Scene): Promise
 
   const { id } = await client.submit('echo', null, { queue, group: 'acme' });
   await client.run('echo', null, { queue, group: 'other' });
-  const { state } = isFinished ? await client.getTask(id) : await client.waitFor(id);
-  t.equal(state, isFinished ? 'pending' : 'succeeded', 'a group that the shared queue has paused');
-
-  const alerts = await client.cluster.getAlerts();
-  const isAnnounced = alerts.some(({ code }) => code === 'sharedGroupsUpcoming');
-  t.equal(isAnnounced, !isFinished, 'the alert for the new rule');
+  const { state } = await client.getTask(id);
+  t.equal(state, 'pending', 'a group that the shared queue has paused');
 }
 
 const USES = [
@@ -248,6 +233,6 @@ const USES = [
   pauseSharedGroup,
 ];
 
-export async function useNewFeatures(scene: Scene): Promise<void> {
+export async function useRecentFeatures(scene: Scene): Promise<void> {
   await Promise.all(USES.map((use) => use(scene)));
 }

@@ -104,9 +104,10 @@ export class ScratchDirectories {
 
     try {
       const { uid, gid } = await lstat(path);
-      // A directory left by an earlier worker has another owner if `execUser` has changed since.
-      const owner = uid === process.getuid?.() ? this.#user : { uid, gid };
-      const isUsualOwner = owner?.uid === this.#user?.uid;
+      // The worker still owns a directory that it has not finished filling. A directory left by an
+      // earlier worker also has another owner if `execUser` has changed since.
+      const owner = uid === process.getuid?.() ? null : { uid, gid };
+      const isUsualOwner = uid === (this.#user?.uid ?? process.getuid?.());
       if (isUsualOwner) await this.#removeInBatch(path);
       // Another directory may have made the batch fail.
       if (!removeEmpty(path)) await runRemoval([path], owner);

@@ -69,6 +69,10 @@ function getStopSeconds({ stopTimeout, instance }: Assignment): number {
   return instance === undefined ? Math.min(seconds, MAX_JOB_STOP_SECONDS) : seconds;
 }
 
+/** The empty string leaves the choice to the image. */
+const chooseDirectory = (run: ContainerRun): string =>
+  hasSentFolder(run) ? CONTAINER_WORK_DIRECTORY : (run.cwd ?? '');
+
 /** The body of the engine's `POST /containers/create`. `run` has passed the policy. */
 export function buildCreateRequest(run: ContainerRun, options: CreateOptions): CreateRequest {
   const { assignment, context, writes } = options;
@@ -86,7 +90,7 @@ export function buildCreateRequest(run: ContainerRun, options: CreateOptions): C
     ...(entrypoint == null ? {} : { Entrypoint: entrypoint }),
     ...(run.command === undefined ? {} : { Cmd: run.command }),
     Env: variables,
-    WorkingDir: hasSentFolder(run) ? CONTAINER_WORK_DIRECTORY : (run.cwd ?? ''),
+    WorkingDir: chooseDirectory(run),
     ...(hasSentStdin(run) && { OpenStdin: true, StdinOnce: true }),
     User: run.user ?? '',
     ...(run.stopSignal == null ? {} : { StopSignal: run.stopSignal }),
@@ -158,7 +162,8 @@ function listVariables(
     ...(context.watchdog && { [LEASE_VARIABLE]: context.watchdog.marker }),
   };
 
-  const variables = { ...context.defaults, ...run.env, ...fromWorker };
+  const PWD = chooseDirectory(run);
+  const variables = { ...context.defaults, ...(PWD && { PWD }), ...run.env, ...fromWorker };
   return Object.entries(variables).map(([name, value]) => `${name}=${value}`);
 }
 

@@ -1,6 +1,6 @@
 /** Works out the arguments, environment and directory with which a task's program is started. */
 import { userInfo } from 'node:os';
-import { isAbsolute, join } from 'node:path';
+import { isAbsolute, join, resolve } from 'node:path';
 import { FIRST_UNPRIVILEGED_PORT } from '../../../model/service.ts';
 import type { ExecRun, ProgramOptions } from '../../../model/task.ts';
 import { hasSentStdin, STDIN_ENTRY } from '../../../model/tasks/archive.ts';
@@ -114,12 +114,14 @@ export function buildProgram(
   allocated: AttemptResources,
   parts: ProgramParts,
 ): Program {
-  const { workspace, settings, cwd, group, user } = parts;
+  const { workspace, settings, group, user } = parts;
+  // Another user may not be allowed to enter the worker's directory.
+  const cwd = user !== null && !parts.cwd ? workspace.scratch : parts.cwd;
+
   return {
     argv: workspace.run.argv,
-    environment: buildEnvironment(assignment, parts),
-    // Another user may not be allowed to enter the worker's directory.
-    cwd: user !== null && !cwd ? workspace.scratch : cwd,
+    environment: buildEnvironment(assignment, { ...parts, cwd }),
+    cwd,
     scratch: workspace.scratch,
     user,
     oomScoreAdj: oomScoreAdjFor(assignment.resources?.memoryMiB ?? 0),
@@ -140,7 +142,7 @@ function chooseStdin({ run, scratch }: Workspace): Program['stdin'] {
 /** Each source of variables overrides the sources before it. */
 function buildEnvironment(
   assignment: Assignment,
-  { workspace, user, hasGpus, inherited, variables }: ProgramParts,
+  { workspace, cwd, user, hasGpus, inherited, variables }: ProgramParts,
 ): Variables {
   const { scratch, run, filesDirectory } = workspace;
   const login = user === null ? null : { ...loginVariables(user.name), HOME: user.home ?? scratch };
@@ -151,6 +153,8 @@ function buildEnvironment(
     ...inherited,
     ...login,
     TMPDIR: scratch,
+    // Programs expect this from a shell. Without it, a Makefile's `$(PWD)/build` is `/build`.
+    PWD: resolve(cwd ?? ''),
     ...noGpusVisible,
     ...run.env,
     ...variables,

@@ -53,6 +53,20 @@ async function runAll(
   return null;
 }
 
+t.test('a program that no shell has started has its directory in PWD', async (t) => {
+  const argv = ['printenv', 'PWD'];
+  const results = await runAll(t, 'group', { cwd: '/usr' }, [
+    { argv },
+    { argv, cwd: '/etc' },
+    { argv, cwd: './lib/' },
+    { argv, env: { PWD: '/own' } },
+  ]);
+  t.same(
+    results?.map((output) => output.trim()),
+    ['/usr', '/etc', '/usr/lib', '/own'],
+  );
+});
+
 for (const isolation of ISOLATION_MODES) {
   t.test(
     `${isolation}: a program has three descriptors, and cannot block the worker`,

@@ -178,7 +178,7 @@ export interface WorkerOptions {
   /**
    * The most disk space for logs of tasks under `dataDir`, in bytes. A log longer than 64 KiB is
    * stored there while its task runs, or for as long as the task asks. Collected files may use as
-   * much again. 0 stores neither. Default: 1 GiB, or a tenth of the disk if that is less.
+   * much again. 0 stores neither. Default: a tenth of the disk for each, but at most 1 GiB for logs.
    */
   readonly maxLogSize?: number;
   /**

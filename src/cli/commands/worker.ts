@@ -67,7 +67,7 @@ export function createCommand(): Command {
     )
     .option(
       '--max-log-size <size>',
-      'how much disk space the logs of tasks may use under --data-dir. A log is stored there if it is longer than 64KiB, or if its task asks to keep it. Collected files may use as much again. 0 stores neither (default: 1GiB, or a tenth of the disk if that is less)',
+      'how much disk space the logs of tasks may use under --data-dir. A log is stored there if it is longer than 64KiB, or if its task asks to keep it. Collected files may use as much again. 0 stores neither (default: a tenth of the disk for each, but at most 1GiB for logs)',
     )
     .option(
       '--print-task-output',

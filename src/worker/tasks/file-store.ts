@@ -52,8 +52,6 @@ export class FileStore {
   readonly #archives = new Map<number, Archive>();
   /** The disk space of `#archives`. */
   #storedBytes = 0;
-  /** The archives that are being written. Together they may be as large as the store. */
-  #writingBytes = 0;
   #timer: Timer;
 
   /** Also finds the archives of earlier processes. Throws if the directory cannot be read. */
@@ -80,7 +78,7 @@ export class FileStore {
 
   /** Stores the files of an attempt durably. Rejects, and keeps nothing, if that is not possible. */
   async store({ taskId, epoch }: Attempt, entries: FolderEntries): Promise<CollectedFiles> {
-    const { directory, clock } = this.#options;
+    const { directory, maxBytes, clock } = this.#options;
     const path = this.#pathOf({ taskId, epoch });
     const hash = createHash('sha256');
     let count = 0;
@@ -92,10 +90,10 @@ export class FileStore {
         yield entry;
       }
     }
-    async function* measure(store: FileStore, archive: AsyncIterable<Buffer>) {
+    async function* measure(archive: AsyncIterable<Buffer>) {
       for await (const chunk of archive) {
-        store.#reserve(chunk.length);
         bytes += chunk.length;
+        if (bytes > maxBytes) throw tooLarge(maxBytes);
         hash.update(chunk);
         yield chunk;
       }
@@ -103,7 +101,7 @@ export class FileStore {
 
     try {
       await mkdir(directory, { recursive: true, mode: 0o700 });
-      await writeAndSync(path + PARTIAL, measure(this, await packFolder(countFiles())), 0o600);
+      await writeAndSync(path + PARTIAL, measure(await packFolder(countFiles())), 0o600);
       // An adopted container is collected again if its worker was killed before the report.
       this.#remove(epoch);
       await rename(path + PARTIAL, path);
@@ -112,21 +110,10 @@ export class FileStore {
       await rm(path + PARTIAL, { force: true });
       const isFull = hasCode(error, 'ENOSPC', 'EDQUOT');
       throw isFull ? new Error("the disk of the worker's data directory is full") : error;
-    } finally {
-      this.#writingBytes -= bytes;
     }
 
     this.#add({ taskId, epoch, bytes, storedAt: clock.nowMs() });
     return { count, bytes, sha256: hash.digest('hex') };
-  }
-
-  #reserve(bytes: number): void {
-    const { maxBytes } = this.#options;
-    if (this.#writingBytes + bytes > maxBytes)
-      throw new Error(
-        `the files do not fit into the ${formatBytes(maxBytes)} that this node has for them: collect less, or raise the worker's --max-log-size`,
-      );
-    this.#writingBytes += bytes;
   }
 
   #add(archive: Archive): void {
@@ -206,6 +193,11 @@ export class FileStore {
     return join(this.#options.directory, `${epoch}-${toFileName(taskId)}.tar`);
   }
 }
+
+const tooLarge = (roomBytes: number): Error =>
+  new Error(
+    `the files do not fit into the ${formatBytes(roomBytes)} that this node has for them: collect less, or raise the worker's --max-log-size`,
+  );
 
 /** A page of an archive travels like a page of a log (protocol/log-frames.ts). */
 const toResponse = (from: number, bytes: Buffer): LogResponse => ({

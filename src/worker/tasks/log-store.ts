@@ -94,7 +94,7 @@ export class LogStore implements OutputStoreFactory {
     this.clock = options.clock;
     this.#logger = options.logger;
     mkdirSync(this.#directory, { recursive: true, mode: 0o700 });
-    this.#maxBytes = options.maxBytes ?? getDefaultMaxBytes(this.#directory);
+    this.#maxBytes = options.maxBytes ?? Math.min(DEFAULT_MAX_BYTES, getDiskShare(this.#directory));
 
     this.#loadExisting();
     this.#timer = this.clock.after(0, () => this.#sweep());
@@ -130,10 +130,6 @@ export class LogStore implements OutputStoreFactory {
   /** The size of all logs. */
   get bytes(): number {
     return this.#retained.bytes + this.#successes.bytes + this.#others.bytes;
-  }
-
-  get maxBytes(): number {
-    return this.#maxBytes;
   }
 
   open({ taskId, epoch, logRetention }: Assignment): StoredLog {
@@ -373,7 +369,8 @@ function findOldestFinished({ entries }: Pool): Entry | undefined {
   return undefined;
 }
 
-function getDefaultMaxBytes(directory: string): number {
+/** A tenth of the disk, in bytes. */
+export function getDiskShare(directory: string): number {
   const { blocks, bsize } = statfsSync(directory);
-  return Math.min(DEFAULT_MAX_BYTES, Math.floor(blocks * bsize * DEFAULT_DISK_SHARE));
+  return Math.floor(blocks * bsize * DEFAULT_DISK_SHARE);
 }

@@ -8,7 +8,7 @@ import { callLeader, type LeaderAccess } from '../connection/call-leader.ts';
 import { AttemptOutput, toLogResponse } from '../executors/output.ts';
 import { type AskLeader, removeDeletedLogs } from './deleted-logs.ts';
 import { FileStore } from './file-store.ts';
-import { LogStore } from './log-store.ts';
+import { getDiskShare, LogStore } from './log-store.ts';
 import type { OutputPrinter } from './output-printer.ts';
 
 /**
@@ -44,7 +44,7 @@ export class TaskLogs {
 
   /**
    * From now on, output that does not fit in memory is stored in this directory. Collected files
-   * are stored beside it, and get as much room again.
+   * are stored beside it, and get `maxBytes` again, or by default a tenth of the disk.
    */
   storeIn(directory: string, maxBytes: number | null = null): void {
     const clock = this.#clock;
@@ -53,7 +53,7 @@ export class TaskLogs {
       this.#logStore = new LogStore({ directory, maxBytes, clock, logger });
       this.files = new FileStore({
         directory: resolve(directory, '../collected'),
-        maxBytes: this.#logStore.maxBytes,
+        maxBytes: maxBytes ?? getDiskShare(directory),
         clock,
         logger,
       });

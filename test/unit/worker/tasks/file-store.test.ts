@@ -1,10 +1,11 @@
 import { hash } from 'node:crypto';
-import { readdirSync, writeFileSync } from 'node:fs';
+import { readdirSync, statfsSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { decodeOutput } from '../../../../src/client/tasks/output.ts';
 import type { FolderEntry } from '../../../../src/shared/folder-archive.ts';
 import { silentLogger } from '../../../../src/shared/logger.ts';
 import { FileStore } from '../../../../src/worker/tasks/file-store.ts';
+import { TaskLogs } from '../../../../src/worker/tasks/logs.ts';
 import t, { type Test } from '../../../support/exact-tap.ts';
 import { ManualClock } from '../../../support/manual-clock.ts';
 
@@ -55,7 +56,29 @@ t.test('the oldest archives make room, but not for an archive that is too large'
   t.same(readdirSync(directory), ['2-a:1.tar', '3-a:1.tar']);
 
   await put(5, 900_000);
-  t.same(listEpochs(), [5], 'the failure has given its room back');
+  t.same(listEpochs(), [5]);
+});
+
+t.test('archives that are written together do not count against each other', async (t) => {
+  const { put, listEpochs } = setUp(t);
+  await Promise.all([1, 2, 3, 4].map((epoch) => put(epoch, 300_000)));
+  t.equal(listEpochs().length, 3);
+});
+
+t.test('by default, the archives get a tenth of the disk', async (t) => {
+  const directory = t.testdir({ collected: {} });
+  const { blocks, bsize } = statfsSync(directory);
+  // These files have no blocks. Ten of them fit.
+  for (let epoch = 1; epoch <= 11; epoch++) {
+    const path = join(directory, `collected/${epoch}-a.tar`);
+    writeFileSync(path, '');
+    truncateSync(path, Math.floor((blocks * bsize) / 105));
+  }
+
+  const logs = new TaskLogs(new ManualClock(), silentLogger);
+  logs.storeIn(join(directory, 'logs'));
+  t.teardown(() => logs.close());
+  t.equal(logs.files?.size, 10);
 });
 
 t.test('an archive is kept for seven days', async (t) => {

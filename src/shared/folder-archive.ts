@@ -1,8 +1,9 @@
 /**
  * A folder as a tar archive, in which tasks get their files and return their output.
  *
- * Such an archive has files, folders and symbolic links. It keeps the executable bit, but no owner
- * and no time, so equal files give equal bytes.
+ * Such an archive has files, folders and symbolic links. It keeps the executable bit, but no owner.
+ * Sent files keep their times to the millisecond, because `make` must see that a source was edited
+ * in the same second as it was built.
  *
  * An archive may come from anybody, and root may unpack it. Three rules keep everything inside the
  * target folder:
@@ -19,6 +20,7 @@ import {
   fchownSync,
   futimesSync,
   lchownSync,
+  lutimesSync,
   mkdirSync,
   openSync,
   symlinkSync,
@@ -34,7 +36,7 @@ import { createArchive, type Header, type NewEntry, readEntries } from './tar.ts
 export class InvalidEntryError extends Error {}
 
 /** `path` is relative, and separated by slashes. */
-export type FolderEntry = { readonly path: string } & (
+export type FolderEntry = { readonly path: string; readonly mtime?: Date } & (
   | { readonly type: 'directory' }
   | { readonly type: 'symlink'; readonly target: string }
   | {
@@ -47,8 +49,17 @@ export type FolderEntry = { readonly path: string } & (
 );
 export type FolderEntries = AsyncIterable<FolderEntry> | Iterable<FolderEntry>;
 
-/** The time of every entry. It is later than 1980, because zip refuses older files. */
-export const ENTRY_TIME: Date = new Date('2000-01-01T00:00:00Z');
+/** What tells whether a file has been rewritten. */
+export interface FileStamp {
+  readonly size: number;
+  readonly mtime: Date;
+}
+
+/** Replaces a time that is earlier, missing or invalid. Zip refuses files from before 1980. */
+const EARLIEST_TIME = new Date('2000-01-01T00:00:00Z');
+
+export const getEntryTime = ({ mtime = EARLIEST_TIME }: FolderEntry): Date =>
+  mtime > EARLIEST_TIME ? mtime : EARLIEST_TIME;
 
 /** Unpacking lets other work run after this many writes, each of at most `WRITE_BYTES`. */
 const WRITES_PER_TURN = 16;
@@ -138,7 +149,10 @@ export async function packFolder(
 }
 
 function toTarEntry(entry: FolderEntry): NewEntry {
-  const common = { name: entry.path, type: entry.type, mtime: ENTRY_TIME, mode: toMode(entry) };
+  const mtime = getEntryTime(entry);
+  // Tar's own field has whole seconds.
+  const pax = mtime.getUTCMilliseconds() === 0 ? null : { mtime: String(mtime.getTime() / 1000) };
+  const common = { name: entry.path, type: entry.type, mtime, pax, mode: toMode(entry) };
   if (entry.type === 'file') return { ...common, size: entry.size, content: entry.content };
   return entry.type === 'symlink' ? { ...common, linkname: entry.target } : common;
 }
@@ -157,12 +171,16 @@ export async function* readFolder(archive: Readable): AsyncGenerator<FolderEntry
 
 function toFolderEntry(
   path: string,
-  { type, size, mode, linkname }: Header,
+  { type, size, mode, linkname, pax, mtime: wholeSeconds }: Header,
   content: AsyncIterable<Uint8Array>,
 ): FolderEntry {
-  if (type === 'directory') return { path, type };
-  if (type === 'symlink') return { path, type, target: linkname ?? '' };
-  if (type === 'file') return { path, type, size, isExecutable: (mode & 0o100) !== 0, content };
+  const seconds = (pax as { mtime?: string } | null)?.mtime;
+  const mtime = seconds === undefined ? wholeSeconds : new Date(Math.round(Number(seconds) * 1000));
+
+  if (type === 'directory') return { path, mtime, type };
+  if (type === 'symlink') return { path, mtime, type, target: linkname ?? '' };
+  if (type === 'file')
+    return { path, mtime, type, size, isExecutable: (mode & 0o100) !== 0, content };
   const kind = type === 'link' ? 'hard link' : type;
   throw new InvalidEntryError(`${path} is a ${kind}, and not a file, a folder or a symbolic link`);
 }
@@ -188,13 +206,13 @@ export async function* withParents(entries: FolderEntries): AsyncGenerator<Folde
 export interface UnpackOptions {
   /** Default: this process's user. */
   readonly owner?: Owner | null;
-  /** The modification time of the files. Default: now. */
-  readonly time?: Date;
+  /** By default, the entries get the current time. */
+  readonly keepsTimes?: boolean;
 }
 
 /**
  * Writes the entries into `directory`, which must be empty, and which nobody else may change
- * meanwhile. Returns the size of each file by its path. After an error, the caller must clean up.
+ * meanwhile. Returns the stamp of each file by its path. After an error, the caller must clean up.
  *
  * PERF: a folder has thousands of small files, for which asynchronous calls cost several times as
  * much CPU. So the calls are synchronous, and the event loop gets its turn between them.
@@ -202,9 +220,10 @@ export interface UnpackOptions {
 export async function unpackFolder(
   entries: FolderEntries,
   directory: string,
-  { owner, time }: UnpackOptions = {},
-): Promise<Map<string, number>> {
-  const sizes = new Map<string, number>();
+  { owner, keepsTimes = false }: UnpackOptions = {},
+): Promise<Map<string, FileStamp>> {
+  const stamps = new Map<string, FileStamp>();
+  const laterTimes = new Map<string, Date>();
   let writes = 0;
   const pace = (): Promise<void> | undefined =>
     ++writes % WRITES_PER_TURN === 0 ? nextTurn() : undefined;
@@ -212,10 +231,12 @@ export async function unpackFolder(
   for await (const entry of withParents(entries)) {
     await pace();
     const path = join(directory, entry.path);
+    const mtime = getEntryTime(entry);
     if (entry.type !== 'file') {
       if (entry.type === 'directory') mkdirSync(path, toMode(entry));
       else symlinkSync(entry.target, path);
       if (owner) lchownSync(path, owner.uid, owner.gid);
+      if (keepsTimes) laterTimes.set(path, mtime);
       continue;
     }
 
@@ -229,11 +250,17 @@ export async function unpackFolder(
         }
       }
       if (owner) fchownSync(file, owner.uid, owner.gid);
-      if (time) futimesSync(file, time, time);
+      if (keepsTimes) futimesSync(file, mtime, mtime);
     } finally {
       closeSync(file);
     }
-    sizes.set(entry.path, entry.size);
+    stamps.set(entry.path, { size: entry.size, mtime });
   }
-  return sizes;
+
+  // Writing into a folder changes its time, so this comes last.
+  for (const [path, mtime] of laterTimes) {
+    await pace();
+    lutimesSync(path, mtime, mtime);
+  }
+  return stamps;
 }

@@ -33,7 +33,8 @@ def pack_files(
 
         client.submit({"run": ["python3", "simulate.py"], "archive": pack_files(".")})
 
-    Each attempt gets its own copy as its working directory. Equal files give an equal archive.
+    Each attempt gets its own copy as its working directory. The files keep their times, so repeating
+    a submit after a file was touched, or from another clone, gives taskConflict.
 
     A path inside `cwd` keeps its place. A file outside, or the content of a folder outside, goes to
     the top. Unless you name them, these are left out: what git ignores, .git, .env files and the
@@ -121,10 +122,11 @@ def _compress(files: dict[str, Path]) -> bytes:
 
 
 def _add_entry(tar: tarfile.TarFile, path: str, source: Path) -> None:
-    """The entry has no owner and no time."""
+    """The entry has no owner."""
     entry = tarfile.TarInfo(path)
     stats = source.lstat()
     entry.mode = 0o755 if stats.st_mode & 0o100 else 0o644
+    entry.mtime = round(stats.st_mtime, 3)
 
     if source.is_symlink():
         entry.type, entry.linkname = tarfile.SYMTYPE, os.readlink(source)

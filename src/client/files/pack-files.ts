@@ -12,7 +12,8 @@ export interface PackOptions {
 /**
  * Packs files and folders for the option `archive` of a task, array or workflow:
  * `client.submit({ run: ['python3', 'simulate.py'], archive: await packFiles('.') })`. Each attempt
- * gets its own copy as its working directory. Equal files give an equal archive.
+ * gets its own copy as its working directory. The files keep their times, so repeating a submit
+ * after a file was touched, or from another clone, gives `taskConflict`.
  *
  * A path inside `cwd` keeps its place. A file outside, or the content of a folder outside, goes to
  * the top. Unless you name them, these are left out: what git ignores, `.git`, `.env` files and the

@@ -47,7 +47,8 @@ export async function buildArchive({
       throw new Error(`${paths.join(', ')} ${reason}`);
     }
 
-    if (stdin !== undefined) files.set(STDIN_ENTRY, { source: '', size: stdin.length });
+    if (stdin !== undefined)
+      files.set(STDIN_ENTRY, { source: '', size: stdin.length, mtime: new Date(0) });
     checkUnpackedSize(files);
     return { archive: (await compress(files, stdin)).toString('base64'), leftOut };
   } catch (error) {
@@ -66,9 +67,10 @@ function checkUnpackedSize(files: Selection['files']): void {
 
 async function compress(files: Selection['files'], stdin: Uint8Array | undefined): Promise<Buffer> {
   async function* listEntries(): AsyncGenerator<FolderEntry> {
-    for (const [path, { source, size }] of [...files].sort(([a], [b]) => (a < b ? -1 : 1))) {
-      if (path !== STDIN_ENTRY || stdin === undefined) yield* readEntry(source, path);
-      else yield { path, type: 'file', size, isExecutable: false, content: stdin };
+    for (const [path, { source, size, mtime }] of [...files].sort(([a], [b]) => (a < b ? -1 : 1))) {
+      if (path === STDIN_ENTRY && stdin !== undefined)
+        yield { path, type: 'file', size, isExecutable: false, content: stdin };
+      else for await (const entry of readEntry(source, path)) yield { ...entry, mtime };
     }
   }
 

@@ -3,17 +3,24 @@
  * keeps its place, so that a command finds its files as it does here. A path that is named is always
  * sent, and a link that is named is followed. python/quorate/client/_files.py has the same rules.
  */
-import { existsSync } from 'node:fs';
+import { existsSync, type Stats } from 'node:fs';
 import { lstat, readdir, realpath, stat } from 'node:fs/promises';
-import { basename, isAbsolute, join, posix, relative, resolve, sep } from 'node:path';
+import { basename, dirname, isAbsolute, join, posix, relative, resolve, sep } from 'node:path';
 import { MAX_ARCHIVE_ENTRIES, OUTPUT_MARK } from '../../model/tasks/archive.ts';
 import { type IgnoreRules, loadIgnoreRules } from './ignored.ts';
 
 export const isEnvFile = (path: string): boolean => /(^|\/)\.env\.[^/]*$|\.env$/.test(path);
 
+interface SelectedFile {
+  readonly source: string;
+  /** 0 for a folder. */
+  readonly size: number;
+  readonly mtime: Date;
+}
+
 export interface Selection {
-  /** By the path in the archive. `size` is 0 for a folder. */
-  readonly files: Map<string, { readonly source: string; readonly size: number }>;
+  /** By the path in the archive. */
+  readonly files: Map<string, SelectedFile>;
   /** The paths that were left out, each without what is below it. */
   readonly leftOut: string[];
 }
@@ -28,10 +35,13 @@ export async function selectFiles(
   const selection: Selection = { files: new Map(), leftOut: [] };
   const { files, leftOut } = selection;
 
-  function add(path: string, source: string, size: number): void {
+  function add(path: string, source: string, stats: Stats): void {
     const other = files.get(path)?.source ?? source;
     if (other !== source) throw new Error(`both ${other} and ${source} would become ${path}`);
-    files.set(path, { source, size });
+
+    // Creating an omitted path changes the time of its parent, which must not change the archive.
+    const mtime = omitted.some((each) => dirname(each) === source) ? new Date(0) : stats.mtime;
+    files.set(path, { source, size: stats.isDirectory() ? 0 : stats.size, mtime });
   }
 
   async function addContent(path: string, directory: string, rules: IgnoreRules): Promise<void> {
@@ -51,7 +61,7 @@ export async function selectFiles(
           ? existsSync(join(source, OUTPUT_MARK))
           : !stats.isFile() && !stats.isSymbolicLink());
       if (isUnwanted) leftOut.push(inner);
-      else add(inner, source, isDirectory ? 0 : stats.size);
+      else add(inner, source, stats);
       if (isDirectory && !isUnwanted) await addContent(inner, source, await rules.enter(source));
     }
   }
@@ -63,7 +73,7 @@ export async function selectFiles(
     const placeOfOutsider = stats.isDirectory() ? '' : basename(source);
     const path = isInside ? place.replaceAll(sep, '/') : placeOfOutsider;
 
-    if (path !== '') add(path, await realpath(source), stats.isDirectory() ? 0 : stats.size);
+    if (path !== '') add(path, await realpath(source), stats);
     if (stats.isDirectory())
       await addContent(path, source, await loadIgnoreRules(source, isInside ? cwd : source));
   }

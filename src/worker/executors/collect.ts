@@ -11,9 +11,9 @@
 import { posix } from 'node:path';
 import { splitPattern } from '../../model/options/collect.ts';
 import type { Assignment } from '../../protocol/schemas/workers.ts';
-import { ENTRY_TIME, type FolderEntries } from '../../shared/folder-archive.ts';
+import { type FileStamp, type FolderEntries, getEntryTime } from '../../shared/folder-archive.ts';
 import { codedFailure, type ExecutionOutcome, type ExecutorHooks } from './executor.ts';
-import type { SentSizes } from './work-directory.ts';
+import { isUntouched, type SentStamps } from './work-directory.ts';
 
 const ANY_FOLDERS = '**';
 
@@ -50,8 +50,8 @@ interface Origin {
   readonly readSent: ExecutorHooks['readSent'];
   /** The command's directory, relative to the top of the sent files. */
   readonly cwd: string;
-  /** Saves reading the sent files again, if the executor still knows their sizes. */
-  readonly sizes?: SentSizes;
+  /** Saves reading the sent files again, if the executor still knows their stamps. */
+  readonly stamps?: SentStamps;
 }
 
 /** Decides which entries of a working directory are output. Paths are relative to the command's. */
@@ -78,7 +78,7 @@ export class FileSelection {
   }
 
   /** Whether a regular file is output. `stat` is called only if the answer depends on it. */
-  async selectFile(path: string, stat: () => Promise<{ size: number; mtime: Date }>) {
+  async selectFile(path: string, stat: () => Promise<FileStamp>) {
     const patterns = this.#findPatterns(path, 'covers');
     if (patterns.length === 0 || (await this.#isAsSent(path, stat))) return false;
 
@@ -86,14 +86,10 @@ export class FileSelection {
     return true;
   }
 
-  async #isAsSent(path: string, stat: () => Promise<{ size: number; mtime: Date }>) {
-    const { cwd, sizes } = this.#origin;
-    const sentPath = posix.join(cwd, path);
-    if (sizes?.has(sentPath) === false) return false;
-
-    const stats = await stat();
-    if (stats.mtime.getTime() !== ENTRY_TIME.getTime()) return false;
-    return (sizes ?? (await this.#listSent()).sizes).get(sentPath) === stats.size;
+  async #isAsSent(path: string, stat: () => Promise<FileStamp>) {
+    const stamps = this.#origin.stamps ?? (await this.#listSent()).stamps;
+    const sent = stamps.get(posix.join(this.#origin.cwd, path));
+    return sent !== undefined && isUntouched(sent, await stat());
   }
 
   /** Throws if a pattern asks for this symbolic link, or for something behind it. */
@@ -131,13 +127,14 @@ export class FileSelection {
 }
 
 async function listSent(entries: FolderEntries) {
-  const sizes = new Map<string, number>();
+  const stamps = new Map<string, FileStamp>();
   const links = new Map<string, string>();
   for await (const entry of entries) {
-    if (entry.type === 'file') sizes.set(entry.path, entry.size);
+    if (entry.type === 'file')
+      stamps.set(entry.path, { size: entry.size, mtime: getEntryTime(entry) });
     if (entry.type === 'symlink') links.set(entry.path, entry.target);
   }
-  return { sizes, links };
+  return { stamps, links };
 }
 
 /** Stores the files, and adds them to the outcome of a success. Rejects if that fails. */

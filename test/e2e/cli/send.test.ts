@@ -111,6 +111,8 @@ t.test('programs', async (t) => {
     });
     const seen = ['named', 'written'].map((name) => readFileSync(join(bin, name), 'utf8'));
     t.same(seen, ['', 'hi\n']);
+
+    t.match(await sh(`touch job.sh; ${sweep}`), { stderr: /sent files or their times differ/ });
   });
 
   await t.test('files', async (t) => {
@@ -173,4 +175,10 @@ t.test('containers', { skip: PrivateEngine.missing() ?? false }, async (t) => {
   t.match(await sh(`${run} --send . --stdin -- ./job.sh <lib/data`), { code: 0, stdout: LISTING });
   t.match(await sh(`${run} --stdin -- sha256sum <lib/data`), { stdout: `${CHECKSUM}  -\n` });
   t.match(await sh(`echo hi | ${run} -- cat`), { stderr: /stdin is not sent/ });
+
+  // The sender's clock is ahead, so that the container starts within the second of the edit.
+  const edit = "echo 1 | tee lib/same >lib/changed; touch -d '1 second' lib/changed";
+  const rewrite = "sh -c 'test lib/changed -nt lib/data && echo 2 >lib/changed'";
+  const collect = `${run} --send . --collect lib --output-dir out -- ${rewrite}`;
+  t.match(await sh(`${edit}; ${collect} && ls out/0/files/lib`), { code: 0, stdout: 'changed\n' });
 });

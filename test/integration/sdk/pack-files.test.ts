@@ -1,11 +1,11 @@
 /** The SDK and the Python client follow the same rules, so each case runs on both. */
 import { execFileSync, spawnSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import { mkdirSync, symlinkSync, utimesSync, writeFileSync } from 'node:fs';
+import { lstatSync, lutimesSync, mkdirSync, symlinkSync, utimesSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { createGunzip } from 'node:zlib';
 import { packFiles } from '../../../src/client/index.ts';
-import { readFolder } from '../../../src/shared/folder-archive.ts';
+import { readFolder, unpackFolder } from '../../../src/shared/folder-archive.ts';
 import { temporary } from '../../support/e2e/cluster.ts';
 import t, { type Test } from '../../support/exact-tap.ts';
 import { packageRoot } from '../../support/package-root.ts';
@@ -97,8 +97,23 @@ for (const [name, pack, options] of [
   t.test(`${name} packs equal files into an equal archive`, { ...options }, async (t) => {
     const files = { a: 'a', 'b/c': randomBytes(100_000) };
     const [first, second] = [createFolder(t, files), createFolder(t, files)];
-    utimesSync(join(second, 'a'), 5, 5);
+    for (const root of [first, second])
+      for (const path of ['a', 'b', 'b/c']) utimesSync(join(root, path), 1.7e9, 1.7e9);
     t.ok((await pack(first, '.')).archive === (await pack(first, second)).archive);
+  });
+
+  t.test(`${name} sends times to the millisecond, from 2000 on`, { ...options }, async (t) => {
+    const root = createFolder(t, { 'src/main.c': '', app: '', old: '' });
+    symlinkSync('app', join(root, 'link'));
+    const times = { app: 1.7e12 + 123, 'src/main.c': 1.7e12 + 124, src: 1.6e12, link: 1.5e12 + 1 };
+    for (const [path, ms] of Object.entries({ ...times, old: 5000 }))
+      lutimesSync(join(root, path), new Date(ms), new Date(ms));
+
+    const target = temporary(t);
+    const entries = readFolder(createGunzip().end((await pack(root, '.')).archive, 'base64'));
+    await unpackFolder(entries, target, { keepsTimes: true });
+    for (const [path, ms] of Object.entries({ ...times, old: Date.UTC(2000, 0) }))
+      t.equal(lstatSync(join(target, path)).mtime.getTime(), ms, path);
   });
 
   t.test(`${name} refuses what cannot be sent`, { ...options }, async (t) => {

@@ -14,7 +14,6 @@ import { join } from 'node:path';
 import { Readable } from 'node:stream';
 import { buffer } from 'node:stream/consumers';
 import {
-  ENTRY_TIME,
   packFolder,
   readEntry,
   readFolder,
@@ -22,6 +21,7 @@ import {
 } from '../../../src/shared/folder-archive.ts';
 import { type NewEntry, packArchive } from '../../../src/shared/tar.ts';
 import { FileSelection } from '../../../src/worker/executors/collect.ts';
+import { isUntouched } from '../../../src/worker/executors/work-directory.ts';
 import t from '../../support/exact-tap.ts';
 
 const LONG_NAME = `lib/${'ü'.repeat(120)}`;
@@ -53,7 +53,7 @@ t.test('a folder arrives with its links and executable bits', async (t) => {
   for (const [name, archive] of Object.entries(archives)) {
     const target = join(root, name);
     const entries = readFolder(Readable.from([archive]));
-    const sent = await unpackFolder(entries, target, { time: ENTRY_TIME });
+    const sent = await unpackFolder(entries, target, { keepsTimes: true });
 
     t.same(readdirSync(target).sort(), ['empty', 'lib', 'run.sh']);
     t.ok(readFileSync(join(target, LONG_NAME), 'utf8') === LARGE);
@@ -62,13 +62,28 @@ t.test('a folder arrives with its links and executable bits', async (t) => {
 
     const script = join(target, 'run.sh');
     t.equal(statSync(script).mode & 0o100, 0o100);
-    const selection = new FileSelection(['.'], { readSent: undefined, cwd: '', sizes: sent });
+    const selection = new FileSelection(['.'], { readSent: undefined, cwd: '', stamps: sent });
     const isOutput = (path: string) => selection.selectFile(path, async () => statSync(script));
     t.notOk(await isOutput('run.sh'));
     t.ok(await isOutput('copy.sh'), 'a copy with the same time is new');
     writeFileSync(script, 'echo');
     t.ok(await isOutput('run.sh'), 'and so is a file that was written again');
   }
+});
+
+t.test('a rewrite is noticed within the same second, unless times are whole seconds', async (t) => {
+  const at = (ms: number, size = 1) => ({ size, mtime: new Date(1_700_000_000_000 + ms) });
+  const verdicts = [600, 601, 0, 1000, 2000].map((ms) => isUntouched(at(600), at(ms)));
+  t.same(verdicts, [true, false, true, true, false]);
+  t.notOk(isUntouched(at(600), at(600, 2)));
+});
+
+t.test('a time that makes no sense becomes 2000', async (t) => {
+  const times = ['soon', '-1', '1e99'];
+  const archive = await packArchive(times.map((mtime) => ({ name: mtime, pax: { mtime } })));
+  const target = t.testdir();
+  await unpackFolder(readFolder(archive), target, { keepsTimes: true });
+  for (const name of times) t.same(statSync(join(target, name)).mtime, new Date('2000-01-01'));
 });
 
 t.test('equal files give equal bytes', async (t) => {

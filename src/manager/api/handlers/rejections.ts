@@ -12,6 +12,7 @@ import {
   MAX_UNUSED_SIGNAL_BYTES,
   MAX_UNUSED_SIGNALS,
 } from '../../../model/steps/history.ts';
+import { findCarriedArchive } from '../../../model/tasks/archive.ts';
 import { shell } from '../../../model/text/shell.ts';
 import { type ErrorCode, fieldError, QuorateError } from '../../../protocol/errors.ts';
 import type { Replica } from '../../replica/replica.ts';
@@ -56,6 +57,9 @@ const SIGNAL_REASONS = {
   stateFull: 'the state of the cluster is full. Try again when tasks have finished',
 };
 
+const sendsFiles = (command: Command): boolean =>
+  command.type === 'submit' && findCarriedArchive(command.task) !== null;
+
 /** One row for each way in which `apply` can reject a command. */
 const REJECTIONS: {
   readonly [Code in Rejection['code']]: (
@@ -64,11 +68,11 @@ const REJECTIONS: {
   ) => Reason;
 } = {
   taskNotFound: ({ taskId }) => taskNotFound(taskId),
-  taskConflict: ({ code, taskId, isDeleted }) => ({
+  taskConflict: ({ code, taskId, isDeleted }, { command }) => ({
     code,
     message: isDeleted
       ? `task ${taskId} was just deleted, and its id is remembered for the retry window, or while other tasks need it: use another id, or try again later`
-      : `task ${taskId} exists already with a different specification: submit the new task under another id`,
+      : `task ${taskId} exists already with a different specification${sendsFiles(command) ? ', or the sent files or their times differ' : ''}: submit the new task under another id`,
   }),
   taskFinished: ({ code, taskId, state }, { command }) => ({
     code,

@@ -342,7 +342,8 @@ export class ContainerSetup {
     if (!isInstance) await putJobFiles(docker, id, results);
 
     const sent = hasSentFolder(this.#run) ? this.#hooks.readSent?.() : undefined;
-    if (sent !== undefined) await putWorkDirectory(docker, id, this.#run, sent, this.#signal);
+    if (sent !== undefined)
+      await putWorkDirectory(this.#context, id, this.#run, sent, this.#signal);
   }
 
   async #putServiceFiles(id: string): Promise<void> {

@@ -3,9 +3,11 @@ import { addAbortSignal, Readable } from 'node:stream';
 import { finished, pipeline } from 'node:stream/promises';
 import type { ContainerRun } from '../../../model/task.ts';
 import { hasSentStdin, STDIN_ENTRY } from '../../../model/tasks/archive.ts';
+import { type Clock, pause } from '../../../shared/clock.ts';
 import {
   type FolderEntries,
   type FolderEntry,
+  getEntryTime,
   packFolder,
   withParents,
 } from '../../../shared/folder-archive.ts';
@@ -13,26 +15,36 @@ import { CONTAINER_WORK_DIRECTORY, MISSING_STDIN } from '../work-directory.ts';
 import type { DockerClient } from './client.ts';
 import { findUser } from './results-archive.ts';
 
+/** An engine reports whole seconds, so a rewrite shows only if the sent file is older than this. */
+const MIN_AGE_MS = 2000;
+/** We do not wait for a file that is dated further ahead, because its sender's clock is wrong. */
+const MAX_WAIT_MS = 5000;
+
 /** Creates the working directory in a created container, for the container's user. */
 export async function putWorkDirectory(
-  docker: DockerClient,
+  { docker, clock }: { readonly docker: DockerClient; readonly clock: Clock },
   id: string,
   run: ContainerRun,
   sent: FolderEntries,
   signal: AbortSignal,
 ): Promise<void> {
   const top = CONTAINER_WORK_DIRECTORY.slice(1);
+  let waitMs = 0;
   async function* listEntries(): AsyncGenerator<FolderEntry> {
-    yield { path: top, type: 'directory' };
+    yield { path: top, type: 'directory', mtime: new Date(clock.wallMs()) };
     for await (const entry of withParents(sent)) {
       const isStdin = entry.path === STDIN_ENTRY && hasSentStdin(run);
       if (!isStdin) yield { ...entry, path: `${top}/${entry.path}` };
+
+      const untilOldMs = getEntryTime(entry).getTime() + MIN_AGE_MS - clock.wallMs();
+      if (entry.type === 'file' && untilOldMs <= MAX_WAIT_MS) waitMs = Math.max(waitMs, untilOldMs);
     }
   }
 
   const archive = await packFolder(listEntries(), await findUser(docker, id));
   // The engine's request would report a bad archive as an outage of the engine, if at all.
   await Promise.all([finished(archive), docker.archives.extractUntil(id, archive, '/', signal)]);
+  if (run.collect?.length) await pause(clock, waitMs, signal);
 }
 
 /**

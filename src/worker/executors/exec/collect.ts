@@ -16,7 +16,7 @@ export function collectFromProgram(
   // A program that collects always has a working directory of its own.
   const { path, sent } = work as WorkDirectory;
   const directory = program.cwd ?? path;
-  const origin = { readSent: hooks.readSent, cwd: relative(path, directory), sizes: sent };
+  const origin = { readSent: hooks.readSent, cwd: relative(path, directory), stamps: sent };
   const selection = new FileSelection(settings.collect, origin);
 
   const entries = readOutput(directory, selection, program.user?.uid);

@@ -15,7 +15,7 @@ import { PROGRAM_OPTIONS } from '../../../model/task.ts';
 import { hasSentFolder, hasSentStdin, STDIN_ENTRY } from '../../../model/tasks/archive.ts';
 import type { Assignment } from '../../../protocol/schemas/workers.ts';
 import type { Clock } from '../../../shared/clock.ts';
-import { ENTRY_TIME, unpackFolder } from '../../../shared/folder-archive.ts';
+import { unpackFolder } from '../../../shared/folder-archive.ts';
 import type { Logger } from '../../../shared/logger.ts';
 import {
   type AttemptResources,
@@ -225,7 +225,7 @@ export class ExecExecutor implements Executor {
     try {
       mkdirSync(path);
       this.#scratches.handOver(path);
-      const options = { owner: this.#user, time: ENTRY_TIME };
+      const options = { owner: this.#user, keepsTimes: true };
       const sent = await unpackFolder(readSent?.() ?? [], path, options);
       if (work !== null) work.sent = sent;
 

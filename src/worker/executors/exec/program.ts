@@ -18,7 +18,7 @@ import { TEMPORARY_VARIABLE } from '../executor.ts';
 import { toWorkflowVariables } from '../results.ts';
 import { toTraceVariables } from '../trace-variables.ts';
 import { LEASE_VARIABLE, type Watchdog } from '../watchdog.ts';
-import type { SentSizes } from '../work-directory.ts';
+import type { SentStamps } from '../work-directory.ts';
 import type { ExecUser } from './exec-user.ts';
 import type { Program } from './launcher.ts';
 import type { AttemptCgroup } from './limits.ts';
@@ -80,7 +80,7 @@ export function containsNul({ argv, env, cwd }: ExecRun, variables: Variables): 
 export interface WorkDirectory {
   readonly path: string;
   /** Empty until the directory has been filled, which is before the program starts. */
-  sent: SentSizes;
+  sent: SentStamps;
 }
 
 /** What the executor has put on disk for an attempt. */

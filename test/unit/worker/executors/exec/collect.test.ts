@@ -2,11 +2,7 @@
 import { execSync } from 'node:child_process';
 import { join } from 'node:path';
 import { COLLECT } from '../../../../../src/model/options/collect.ts';
-import {
-  ENTRY_TIME,
-  type FolderEntry,
-  unpackFolder,
-} from '../../../../../src/shared/folder-archive.ts';
+import { type FolderEntry, unpackFolder } from '../../../../../src/shared/folder-archive.ts';
 import { collectFromProgram } from '../../../../../src/worker/executors/exec/collect.ts';
 import { createOutcome, type ExecutorHooks } from '../../../../../src/worker/executors/executor.ts';
 import t from '../../../../support/exact-tap.ts';
@@ -24,7 +20,7 @@ const SENT: readonly FolderEntry[] = [
 ];
 
 const path = t.testdir();
-const sent = await unpackFolder(SENT, path, { time: ENTRY_TIME });
+const sent = await unpackFolder(SENT, path, { keepsTimes: true });
 execSync(
   `mkdir -p out/deep/er empty odd; printf SENT > rewritten.csv; cp -p input.csv copy.csv
   touch out/a.csv out/b.png out/.hidden.csv out/deep/er/c.csv 'x[1].txt' sub/new

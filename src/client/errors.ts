@@ -3,7 +3,8 @@ import { formatErrorChain, formatStack } from '../model/tasks/error-text.ts';
 import { shareAcrossCopies } from '../model/util/instanceof.ts';
 import { API_ERRORS, type ErrorCode, QuorateError } from '../protocol/errors.ts';
 import { InvalidInputError } from '../protocol/handlers.ts';
-import type { SubmitResult, TaskView } from '../protocol/schemas/tasks.ts';
+import type { SubmitResult } from '../protocol/schemas/task-requests.ts';
+import type { TaskView } from '../protocol/schemas/tasks.ts';
 
 /** The code of a rejected task. A code that this release does not know becomes `internal`. */
 export const toErrorCode = ({ code }: { readonly code: string }): ErrorCode =>

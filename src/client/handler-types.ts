@@ -5,7 +5,7 @@ import type { TemporalTime } from '../model/temporal.ts';
 import type { Handlers, InputOf, NameOf } from '../protocol/handlers.ts';
 import type { ScheduleBody, ScheduledTask } from '../protocol/schemas/schedules.ts';
 import type { Manifest, ServiceDefinition } from '../protocol/schemas/services.ts';
-import type { TaskRequest } from '../protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../protocol/schemas/task-requests.ts';
 import type { WorkflowDefinition } from '../protocol/schemas/workflows.ts';
 
 type InputField<Input> = undefined extends Input

@@ -18,10 +18,12 @@ export { CompactedError, type ErrorCode, QuorateError } from '../protocol/errors
 export type { EventView } from '../protocol/events.ts';
 export { InvalidInputError } from '../protocol/handlers.ts';
 export type { ChannelDefinition, ChannelView, DeliveryView } from '../protocol/schemas/channels.ts';
+export type { CheckpointView } from '../protocol/schemas/checkpoints.ts';
 export type { ClusterView, LeaderResponse } from '../protocol/schemas/cluster.ts';
 export type { DeploymentView } from '../protocol/schemas/deployments.ts';
 export type { AuditEvent } from '../protocol/schemas/events.ts';
 export type { TerminalSize } from '../protocol/schemas/exec.ts';
+export type { Explanation } from '../protocol/schemas/explanation.ts';
 export type { Verification } from '../protocol/schemas/managers.ts';
 export type { NodeView } from '../protocol/schemas/nodes.ts';
 export type { QueueHistory } from '../protocol/schemas/overview.ts';
@@ -43,17 +45,9 @@ export type {
   ServiceSummary,
   ServiceView,
 } from '../protocol/schemas/services.ts';
-export type {
-  CheckpointView,
-  Explanation,
-  PurgeFilter,
-  RetriedTask,
-  SubmitResult,
-  TaskCounts,
-  TaskRequest,
-  TaskUpdate,
-  TaskView,
-} from '../protocol/schemas/tasks.ts';
+export type { PurgeFilter, RetriedTask, TaskUpdate } from '../protocol/schemas/task-changes.ts';
+export type { SubmitResult, TaskRequest } from '../protocol/schemas/task-requests.ts';
+export type { TaskCounts, TaskView } from '../protocol/schemas/tasks.ts';
 export type { ServiceUsage, TaskUsage, Usage } from '../protocol/schemas/usage.ts';
 export type { SetAsideView, VolumeDeletion, VolumeView } from '../protocol/schemas/volumes.ts';
 export type {

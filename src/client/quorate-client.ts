@@ -11,7 +11,7 @@ import {
   type ResultOf,
   withInput,
 } from '../protocol/handlers.ts';
-import type { SubmitResult, TaskRequest } from '../protocol/schemas/tasks.ts';
+import type { SubmitResult, TaskRequest } from '../protocol/schemas/task-requests.ts';
 import type { SubmittedWorkflow } from '../protocol/schemas/workflows.ts';
 import type { UnaryTransport } from '../protocol/transport.ts';
 import { uuidBytes } from '../shared/random.ts';

@@ -9,7 +9,7 @@
  * Everything else is passed on as it is, for the manager to check.
  */
 import { type FieldPath, fieldError } from '../protocol/errors.ts';
-import type { TaskRequest } from '../protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../protocol/schemas/task-requests.ts';
 
 export type Fields = Readonly<Record<string, unknown>>;
 

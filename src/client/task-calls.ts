@@ -3,14 +3,10 @@ import type { Compression } from '../model/tasks/payload.ts';
 import { fromProblem, QuorateError } from '../protocol/errors.ts';
 import type { QueryOf, ResponseOf } from '../protocol/http.ts';
 import { MAX_COUNT_MS } from '../protocol/routes/tasks.ts';
-import type {
-  CheckpointView,
-  Explanation,
-  SubmitResult,
-  TaskCounts,
-  TaskRequest,
-  TaskView,
-} from '../protocol/schemas/tasks.ts';
+import type { CheckpointView } from '../protocol/schemas/checkpoints.ts';
+import type { Explanation } from '../protocol/schemas/explanation.ts';
+import type { SubmitResult, TaskRequest } from '../protocol/schemas/task-requests.ts';
+import type { TaskCounts, TaskView } from '../protocol/schemas/tasks.ts';
 import { Caller, type ClientOptions } from './caller.ts';
 import { checkOptions, describeType, requireFilter } from './check-options.ts';
 import { copyValue } from './copy-value.ts';

@@ -1,13 +1,9 @@
 import type { Duration } from '../model/text/durations.ts';
 import { fromProblem } from '../protocol/errors.ts';
 import type { QueryOf, ResponseOf } from '../protocol/http.ts';
-import type {
-  PurgeFilter,
-  RetriedTask,
-  SubmitResult,
-  TaskUpdate,
-  TaskView,
-} from '../protocol/schemas/tasks.ts';
+import type { PurgeFilter, RetriedTask, TaskUpdate } from '../protocol/schemas/task-changes.ts';
+import type { SubmitResult } from '../protocol/schemas/task-requests.ts';
+import type { TaskView } from '../protocol/schemas/tasks.ts';
 import { encodeValue } from '../shared/payload.ts';
 import { randomString } from '../shared/random.ts';
 import { isRejectedRepeat } from './caller.ts';

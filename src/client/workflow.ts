@@ -1,7 +1,8 @@
 import type { Condition } from '../model/task.ts';
 import { QuorateError } from '../protocol/errors.ts';
 import type { Handlers, InputOf, NameOf, ResultOf } from '../protocol/handlers.ts';
-import type { TaskRequest, TaskView } from '../protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../protocol/schemas/task-requests.ts';
+import type { TaskView } from '../protocol/schemas/tasks.ts';
 import type { SubmittedWorkflow, WorkflowView } from '../protocol/schemas/workflows.ts';
 import { copyValue } from './copy-value.ts';
 import { TaskFailedError } from './errors.ts';

@@ -8,7 +8,7 @@ import type { TaskState, TimeOption } from '../model/task.ts';
 import type { TemporalTime } from '../model/temporal.ts';
 import type { Duration } from '../model/text/durations.ts';
 import { shareAcrossCopies } from '../model/util/instanceof.ts';
-import type { TaskRequest } from './schemas/tasks.ts';
+import type { TaskRequest } from './schemas/task-requests.ts';
 
 /** How a dependency has ended. */
 export interface DependencyResult<Value = unknown> {

@@ -15,11 +15,13 @@ import { type RouteName, routes } from './routes.ts';
 import * as access from './schemas/access.ts';
 import * as alerts from './schemas/alerts.ts';
 import * as channels from './schemas/channels.ts';
+import * as checkpoints from './schemas/checkpoints.ts';
 import * as cluster from './schemas/cluster.ts';
 import { Closed, Duration, Id, Nullable, Query, TargetsResponseSchema } from './schemas/common.ts';
 import * as deployments from './schemas/deployments.ts';
 import * as events from './schemas/events.ts';
 import * as exec from './schemas/exec.ts';
+import * as explanation from './schemas/explanation.ts';
 import * as files from './schemas/files.ts';
 import * as logs from './schemas/logs.ts';
 import * as managers from './schemas/managers.ts';
@@ -29,6 +31,8 @@ import * as queues from './schemas/queues.ts';
 import * as schedules from './schemas/schedules.ts';
 import * as secrets from './schemas/secrets.ts';
 import * as services from './schemas/services.ts';
+import * as changes from './schemas/task-changes.ts';
+import * as requests from './schemas/task-requests.ts';
 import * as taskStreams from './schemas/task-streams.ts';
 import * as tasks from './schemas/tasks.ts';
 import * as usage from './schemas/usage.ts';
@@ -185,8 +189,8 @@ const CancelFields = {
 const ROWS = {
   submitTask: {
     query: Query({ wait: Duration('wait', 'How long to wait for the result') }),
-    body: tasks.SubmitRequestSchema,
-    response: tasks.SubmitResultSchema,
+    body: requests.SubmitRequestSchema,
+    response: requests.SubmitResultSchema,
   },
   submitTasks: {
     query: Query({
@@ -195,8 +199,8 @@ const ROWS = {
         'How long to wait for the results. As soon as one task has ended, the response waits at most 20 ms more for the other tasks',
       ),
     }),
-    body: Type.Array(tasks.SubmitRequestSchema, { minItems: 1, maxItems: 10_000 }),
-    response: tasks.SubmitTasksResponseSchema,
+    body: Type.Array(requests.SubmitRequestSchema, { minItems: 1, maxItems: 10_000 }),
+    response: requests.SubmitTasksResponseSchema,
   },
   listTasks: {
     query: TaskQuerySchema,
@@ -245,7 +249,7 @@ const ROWS = {
   },
   cancelTasks: {
     body: Closed({ ...BulkFields, ...CancelFields }),
-    response: tasks.BulkProgressSchema,
+    response: changes.BulkProgressSchema,
   },
   retryTasks: {
     body: Closed({
@@ -265,13 +269,13 @@ const ROWS = {
         }),
       ),
     }),
-    response: tasks.BulkProgressSchema,
+    response: changes.BulkProgressSchema,
   },
   updateTasks: {
-    body: Closed({ ...BulkFields, ...tasks.TaskUpdateSchema.properties }),
-    response: tasks.BulkProgressSchema,
+    body: Closed({ ...BulkFields, ...changes.TaskUpdateSchema.properties }),
+    response: changes.BulkProgressSchema,
   },
-  deleteTasks: { body: Closed(BulkFields), response: tasks.BulkProgressSchema },
+  deleteTasks: { body: Closed(BulkFields), response: changes.BulkProgressSchema },
   retryTask: {
     query: Query({
       dependents: Type.Enum(['report', 'retry'], {
@@ -280,7 +284,7 @@ const ROWS = {
       }),
       ...RetryChoices,
     }),
-    response: tasks.RetriedTaskSchema,
+    response: changes.RetriedTaskSchema,
   },
   retryNamedTasks: {
     body: Closed({
@@ -288,10 +292,10 @@ const ROWS = {
       ...Query(RetryChoices).properties,
       dryRun: Type.Optional(Type.Boolean({ description: 'Only predicts the refusals' })),
     }),
-    response: Type.Object({ results: Type.Array(tasks.NamedRetrySchema) }),
+    response: Type.Object({ results: Type.Array(changes.NamedRetrySchema) }),
   },
-  updateTask: { body: tasks.TaskUpdateSchema, response: tasks.TaskViewSchema },
-  deleteTask: { response: tasks.DeleteTaskResponseSchema },
+  updateTask: { body: changes.TaskUpdateSchema, response: tasks.TaskViewSchema },
+  deleteTask: { response: changes.DeleteTaskResponseSchema },
   getLog: { query: logs.LogQuerySchema, response: logs.LogPageSchema },
   getFiles: { query: files.FilesQuerySchema, response: files.FilesPageSchema },
   getStream: {
@@ -301,15 +305,15 @@ const ROWS = {
     }),
     response: taskStreams.StreamPageSchema,
   },
-  rerunTask: { body: tasks.RerunBodySchema, response: tasks.SubmitResultSchema },
-  signalTask: { body: tasks.SignalBodySchema, response: RevisionSchema },
-  wakeTask: { body: Closed({ name: tasks.CheckpointName }), response: RevisionSchema },
+  rerunTask: { body: changes.RerunBodySchema, response: requests.SubmitResultSchema },
+  signalTask: { body: checkpoints.SignalBodySchema, response: RevisionSchema },
+  wakeTask: { body: Closed({ name: checkpoints.CheckpointName }), response: RevisionSchema },
   listCheckpoints: {
     query: Query({ limit: Limit, cursor: Cursor }),
-    response: tasks.CheckpointsSchema,
+    response: checkpoints.CheckpointsSchema,
   },
-  explainTask: { response: tasks.ExplanationSchema },
-  purgeTasks: { body: tasks.PurgeBodySchema, response: tasks.PurgeResponseSchema },
+  explainTask: { response: explanation.ExplanationSchema },
+  purgeTasks: { body: changes.PurgeBodySchema, response: changes.PurgeResponseSchema },
   submitWorkflow: {
     body: workflows.WorkflowRequestSchema,
     response: workflows.SubmittedWorkflowSchema,
@@ -545,7 +549,7 @@ const ROWS = {
     query: Closed({
       task: Id,
       epoch: PositiveInteger,
-      children: Type.Optional(tasks.CheckpointName),
+      children: Type.Optional(checkpoints.CheckpointName),
       failedChildren: Type.Optional(workers.HistoryIndex),
       dates: Type.Optional(Type.Boolean({ ...INTERNAL, description: 'Asks for `dateRuns`' })),
       cursor: Cursor,

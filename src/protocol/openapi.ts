@@ -10,11 +10,14 @@ import type { Route } from './routes/route.ts';
 import { isPreviewRoute, RESOURCES, type RouteName, routes } from './routes.ts';
 import * as access from './schemas/access.ts';
 import * as alerts from './schemas/alerts.ts';
+import * as attempts from './schemas/attempts.ts';
 import * as channels from './schemas/channels.ts';
+import * as checkpoints from './schemas/checkpoints.ts';
 import * as cluster from './schemas/cluster.ts';
 import * as common from './schemas/common.ts';
 import * as deployments from './schemas/deployments.ts';
 import * as event from './schemas/events.ts';
+import * as explanation from './schemas/explanation.ts';
 import * as log from './schemas/logs.ts';
 import * as manager from './schemas/managers.ts';
 import * as stream from './schemas/ndjson-lines.ts';
@@ -24,6 +27,8 @@ import * as queue from './schemas/queues.ts';
 import * as runs from './schemas/run.ts';
 import * as schedule from './schemas/schedules.ts';
 import * as secrets from './schemas/secrets.ts';
+import * as changes from './schemas/task-changes.ts';
+import * as requests from './schemas/task-requests.ts';
 import * as taskStreams from './schemas/task-streams.ts';
 import * as task from './schemas/tasks.ts';
 import * as usage from './schemas/usage.ts';
@@ -49,6 +54,11 @@ const EXPORTS = {
   ...common,
   ...runs,
   ...task,
+  ...requests,
+  ...attempts,
+  ...changes,
+  ...checkpoints,
+  ...explanation,
   ...node,
   ...cluster,
   ...stream,

@@ -1,7 +1,8 @@
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { TaskRequest, TaskView } from '../../src/protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../src/protocol/schemas/task-requests.ts';
+import type { TaskView } from '../../src/protocol/schemas/tasks.ts';
 import { sleep, systemClock } from '../../src/shared/clock.ts';
 import { CANNOT_RUN } from '../runner/checks/part.ts';
 import { IMAGE, PrivateEngine } from '../support/containers/private-engine.ts';

@@ -1,7 +1,8 @@
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { TaskRequest, TaskView } from '../../src/protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../src/protocol/schemas/task-requests.ts';
+import type { TaskView } from '../../src/protocol/schemas/tasks.ts';
 import { LocalCluster } from '../support/local-cluster.ts';
 import { SimRandom } from '../support/simulated/random.ts';
 import { createWait } from '../support/wait.ts';

@@ -5,7 +5,8 @@ import {
   WaitTimeoutError,
 } from '../../src/client/index.ts';
 import { toWallTime } from '../../src/model/dates.ts';
-import type { SubmitResult, TaskRequest, TaskView } from '../../src/protocol/schemas/tasks.ts';
+import type { SubmitResult, TaskRequest } from '../../src/protocol/schemas/task-requests.ts';
+import type { TaskView } from '../../src/protocol/schemas/tasks.ts';
 import type { Transport } from '../../src/protocol/transport.ts';
 import { sleep } from '../../src/shared/clock.ts';
 import { fail, SimFailure } from '../support/simulated/failure.ts';

@@ -1,5 +1,5 @@
 import type { Command } from 'commander';
-import type { Explanation } from '../../protocol/schemas/tasks.ts';
+import type { Explanation } from '../../protocol/schemas/explanation.ts';
 import { colorize, colorizeState, printResult } from '../../terminal/output.ts';
 import { sanitize } from '../../terminal/text.ts';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.ts';

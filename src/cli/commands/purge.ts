@@ -1,7 +1,7 @@
 import { type Command, Option } from 'commander';
 import { FINISHED_STATES } from '../../model/task.ts';
 import { pluralize } from '../../model/text/counts.ts';
-import type { PurgeFilter } from '../../protocol/schemas/tasks.ts';
+import type { PurgeFilter } from '../../protocol/schemas/task-changes.ts';
 import { printResult } from '../../terminal/output.ts';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.ts';
 import { omitUndefined, parseDurationFlag, parseId, parseOptional } from '../lib/flags/parse.ts';

@@ -9,7 +9,7 @@ import { must } from '../../model/util/invariant.ts';
 import { AFTER_ROLLBACK_FLAG } from '../../model/workflow.ts';
 import { QuorateError } from '../../protocol/errors.ts';
 import { MAX_NAMED_RETRIES } from '../../protocol/routes/tasks.ts';
-import type { RetriedTask, TaskRejection } from '../../protocol/schemas/tasks.ts';
+import type { RetriedTask, TaskRejection } from '../../protocol/schemas/task-changes.ts';
 import { EXIT } from '../../terminal/exit.ts';
 import { colorizeState, print, printStderr } from '../../terminal/output.ts';
 import { forEachIdInBatches, type Outcomes } from '../lib/tasks/batches.ts';

@@ -1,5 +1,5 @@
 import { type Command, Option } from 'commander';
-import type { TaskUpdate } from '../../protocol/schemas/tasks.ts';
+import type { TaskUpdate } from '../../protocol/schemas/task-changes.ts';
 import { UsageError } from '../../terminal/exit.ts';
 import { omitUndefined, parseInteger, parseOptional } from '../lib/flags/parse.ts';
 import { createBulkCommand, type SelectionFlags } from '../lib/tasks/selection.ts';

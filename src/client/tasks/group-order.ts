@@ -1,7 +1,7 @@
 /* One client's submits with the same queue and group commit in the order of its calls. */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { defaultQueue } from '../../model/queue.ts';
-import type { TaskRequest } from '../../protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../protocol/schemas/task-requests.ts';
 
 /**
  * Returns a key that is the same for all tasks that must keep their order, or null if the task has

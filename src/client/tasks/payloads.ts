@@ -1,7 +1,7 @@
 /* Replaces the inputs of tasks by their payloads, which is the serialized form that is sent. */
 
 import { type Compression, hasEncoding, type SerializedValue } from '../../model/tasks/payload.ts';
-import type { TaskRequest } from '../../protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../protocol/schemas/task-requests.ts';
 import { encodeValue, toBrotli } from '../../shared/payload.ts';
 import { copyOptions, copyRequest } from '../copy-request.ts';
 import { mapTasks } from '../short-forms.ts';

@@ -1,4 +1,4 @@
-import type { SubmitResult } from '../../protocol/schemas/tasks.ts';
+import type { SubmitResult } from '../../protocol/schemas/task-requests.ts';
 import { type Caller, isRejectedRepeat } from '../caller.ts';
 import { withTaskId } from '../errors.ts';
 import { unwrapSubmit } from './refused-repeat.ts';

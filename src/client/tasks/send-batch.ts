@@ -21,7 +21,7 @@ import {
   QuorateError,
 } from '../../protocol/errors.ts';
 import { isConclusive, RETRYABLE_CODES } from '../../protocol/repeats.ts';
-import type { SubmitRequest, SubmitResult } from '../../protocol/schemas/tasks.ts';
+import type { SubmitRequest, SubmitResult } from '../../protocol/schemas/task-requests.ts';
 import { type Clock, pause } from '../../shared/clock.ts';
 import { toRejectedResult } from '../errors.ts';
 import {

@@ -4,7 +4,8 @@
  * such submit has a `callerId`, with which the managers tell the callers apart.
  */
 
-import type { SubmitResult, TaskRequest, TaskView } from '../../protocol/schemas/tasks.ts';
+import type { SubmitResult, TaskRequest } from '../../protocol/schemas/task-requests.ts';
+import type { TaskView } from '../../protocol/schemas/tasks.ts';
 
 /** Whether a caller who gives up may cancel its task. It must then pass `unlessJoined`. */
 export function mayCancel(

@@ -1,5 +1,5 @@
 /** The manager's explanation of why a task waits. */
-import type { Explanation } from '../../protocol/schemas/tasks.ts';
+import type { Explanation } from '../../protocol/schemas/explanation.ts';
 import { omitState } from '../conditions.ts';
 import { useQuery } from '../hooks.ts';
 import { toLocalTimes } from '../text.ts';

@@ -1,5 +1,6 @@
 import { getCondition } from '../../model/tasks/condition.ts';
-import type { Explanation, TaskView } from '../../protocol/schemas/tasks.ts';
+import type { Explanation } from '../../protocol/schemas/explanation.ts';
+import type { TaskView } from '../../protocol/schemas/tasks.ts';
 import { ErrorMessage, PageLink, Section, TaskLink } from '../components/common.tsx';
 import { type Column, Table } from '../components/table.tsx';
 import { omitState } from '../conditions.ts';

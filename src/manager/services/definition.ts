@@ -35,7 +35,7 @@ import { toVolumeVariable } from '../../model/volume.ts';
 import { didYouMean } from '../../protocol/did-you-mean.ts';
 import { type FieldPath, fieldError, QuorateError } from '../../protocol/errors.ts';
 import type { ServiceDefinition } from '../../protocol/schemas/services.ts';
-import type { TaskRequest } from '../../protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../protocol/schemas/task-requests.ts';
 import { parseBytes } from '../../protocol/sizes.ts';
 import type { Replica } from '../replica/replica.ts';
 import { formatTooEarly } from '../shared/errors.ts';

@@ -11,7 +11,7 @@ import type { FullSpec } from '../../model/task.ts';
 import type { PayloadHeader } from '../../model/tasks/payload.ts';
 import { dependencyId, fromTemplate, withId, workflowOf } from '../../model/workflow.ts';
 import type { ScheduleBody } from '../../protocol/schemas/schedules.ts';
-import type { TaskRequest } from '../../protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../protocol/schemas/task-requests.ts';
 import { decodeToJson, findHolders, isBytes } from '../../shared/payload.ts';
 import type { Replica } from '../replica/replica.ts';
 import type { ExpansionBudget } from '../shared/page-size.ts';

@@ -17,7 +17,7 @@ import { inScope, scopeOf } from '../../model/access/scope.ts';
 import { ANONYMOUS_ACTOR } from '../../model/event.ts';
 import { QuorateError } from '../../protocol/errors.ts';
 import type { Route } from '../../protocol/routes/route.ts';
-import type { TaskRequest } from '../../protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../protocol/schemas/task-requests.ts';
 
 export interface Caller extends Rights {
   /** The name of the token, or the owner of the certificate. */

@@ -14,7 +14,7 @@ import {
 import type { Payload } from '../../model/tasks/payload.ts';
 import { hasRule, RULES, type Versioned } from '../../model/versions.ts';
 import type { ErrorCode, FieldProblem } from '../../protocol/errors.ts';
-import type { TaskRequest } from '../../protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../protocol/schemas/task-requests.ts';
 import type { Replica } from '../replica/replica.ts';
 import { formatTooEarly } from '../shared/errors.ts';
 

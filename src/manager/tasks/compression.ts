@@ -10,7 +10,7 @@ import type { AttemptResult } from '../../model/task.ts';
 import { type Compression, hasEncoding } from '../../model/tasks/payload.ts';
 import { hasRule, RULES, type Versioned } from '../../model/versions.ts';
 import { QuorateError } from '../../protocol/errors.ts';
-import type { TaskRequest } from '../../protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../protocol/schemas/task-requests.ts';
 import { formatTooEarly } from '../shared/errors.ts';
 
 const GATED_ZSTD: GatedOption = { option: 'the encoding zstd', version: RULES.zstdPayloads };

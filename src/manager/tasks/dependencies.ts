@@ -36,7 +36,7 @@ import {
 } from '../../model/workflow.ts';
 import { countCombinations, toVariableText } from '../../model/workflow-parameters.ts';
 import type { FieldPath, FieldProblem } from '../../protocol/errors.ts';
-import type { TaskRequest } from '../../protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../protocol/schemas/task-requests.ts';
 import { acceptValue, identify } from '../../shared/payload.ts';
 import type { Replica } from '../replica/replica.ts';
 import type { Caller } from '../shared/roles.ts';

@@ -20,7 +20,7 @@ import { type Duration, toMilliseconds } from '../../model/text/durations.ts';
 import { toVolumeVariable } from '../../model/volume.ts';
 import { fieldError, QuorateError } from '../../protocol/errors.ts';
 import { type DurationField, REQUEST_DURATIONS } from '../../protocol/schemas/common.ts';
-import type { TaskRequest } from '../../protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../protocol/schemas/task-requests.ts';
 import type { Replica } from '../replica/replica.ts';
 import { formatTooEarly } from '../shared/errors.ts';
 

@@ -13,7 +13,7 @@ import {
 } from '../../model/workflow-parameters.ts';
 import type { FieldPath, FieldProblem } from '../../protocol/errors.ts';
 import { validateImageName } from '../../protocol/image-name.ts';
-import type { TaskRequest } from '../../protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../protocol/schemas/task-requests.ts';
 
 /** Matches values that a shell would not split, expand or run. */
 const PLAIN_VALUE = /^[\p{L}\p{N}_@%+=:,./-]*$/u;

@@ -15,7 +15,7 @@ import { stringifyJson } from '../../model/util/json-numbers.ts';
 import { hasRule } from '../../model/versions.ts';
 import { MAX_WORKFLOW_BYTES } from '../../model/workflow.ts';
 import { type ErrorCode, type FieldProblem, formatFieldProblem } from '../../protocol/errors.ts';
-import type { SubmitRequest, TaskRequest } from '../../protocol/schemas/tasks.ts';
+import type { SubmitRequest, TaskRequest } from '../../protocol/schemas/task-requests.ts';
 import { encodeText, isInline, limitedBytes } from '../../shared/payload.ts';
 import type { Replica } from '../replica/replica.ts';
 import { formatTooEarly } from '../shared/errors.ts';

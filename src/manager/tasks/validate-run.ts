@@ -4,7 +4,7 @@
  */
 
 import type { FieldPath, FieldProblem } from '../../protocol/errors.ts';
-import type { TaskRequest } from '../../protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../protocol/schemas/task-requests.ts';
 
 export function validateRun({ run, secrets = [] }: TaskRequest): FieldProblem | null {
   const invalid = (path: FieldPath, reason: string) => ({ path: ['run', ...path], reason });

@@ -6,8 +6,9 @@
 import { type Static, Type } from 'typebox';
 import { MAX_LOGS_PER_QUESTION } from '../../model/tasks/removals.ts';
 import { MAX_PAGE_BYTES, type RawOutput } from '../log-frames.ts';
+import { AttemptResultSchema } from './attempts.ts';
 import { Closed, Duration, Id, Nullable, Query, ReadonlyList } from './common.ts';
-import { AttemptResultSchema, TaskStateSchema } from './tasks.ts';
+import { TaskStateSchema } from './tasks.ts';
 
 const Offset = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 const { output, outputSegments, outputBase64, outputTimes } = AttemptResultSchema.properties;

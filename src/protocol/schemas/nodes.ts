@@ -4,6 +4,7 @@ import { type Static, Type } from 'typebox';
 import type { NodeUsage } from '../../model/nodes/usage.ts';
 import { ULIMIT_PATTERN } from '../../model/options/ulimits.ts';
 import { PREVIEW } from '../../model/stability.ts';
+import { AttemptOutcomeSchema } from './attempts.ts';
 import {
   closed,
   DeviceIds,
@@ -14,7 +15,6 @@ import {
   ResourcesSchema,
 } from './common.ts';
 import { HandlerRunTimeSchema } from './task-times.ts';
-import { AttemptOutcomeSchema } from './tasks.ts';
 
 const Allowed = ReadonlyList(Type.String({ maxLength: 4096 }), { maxItems: 10_000 });
 

@@ -2,11 +2,11 @@
 
 import { type Static, Type } from 'typebox';
 import { AlertsSchema } from './alerts.ts';
+import { ErrorChainSchema } from './attempts.ts';
 import { ClusterViewSchema } from './cluster.ts';
 import { Nullable } from './common.ts';
 import { ManagerViewSchema } from './managers.ts';
 import { QueueViewSchema } from './queues.ts';
-import { ErrorChainSchema } from './tasks.ts';
 
 const Counts = Type.Array(Type.Integer());
 

@@ -6,7 +6,8 @@ import { INTERNAL } from '../../model/stability.ts';
 import { omitTimeOptions } from '../../model/task.ts';
 import { Application, Closed, Nullable } from './common.ts';
 import { requestFields, viewFields } from './options.ts';
-import { DependencyViewSchema, TaskRequestSchema, TaskViewFields } from './tasks.ts';
+import { TaskRequestSchema } from './task-requests.ts';
+import { DependencyViewSchema, TaskViewFields } from './tasks.ts';
 import { WorkflowDefinitionSchema, WorkflowViewSchema } from './workflows.ts';
 
 const { id: _id, ...TaskFields } = TaskRequestSchema.properties;

@@ -1,172 +1,27 @@
-/**
- * The schemas for submitting, showing and changing tasks. The options of a task, such as `timeout`,
- * are defined as rows in model/options/, from which `requestFields` and `viewFields` derive
- * schemas.
- *
- * An *epoch* is a number that identifies one attempt in the whole cluster. A *revision* numbers the
- * changes of the cluster's state.
- */
+/** The schemas for showing tasks. A *revision* numbers the changes of the cluster's state. */
 
 import { type Static, Type } from 'typebox';
-import { CONSTRAINT, REQUEST_ROWS, TASK_ROWS } from '../../model/options/task.ts';
+import { TASK_ROWS } from '../../model/options/task.ts';
 import { PENDING_REASONS, type PendingReason } from '../../model/queue.ts';
 import { INTERNAL, PREVIEW } from '../../model/stability.ts';
-import { MAX_ERROR_DETAILS_CHARS, VIEW_KINDS } from '../../model/steps/history.ts';
-import { MAX_NAME_CHARS } from '../../model/steps/names.ts';
 import { UNDO_STATES } from '../../model/steps/undo.ts';
-import {
-  ATTEMPT_OUTCOMES,
-  CONDITIONS,
-  type SerializedError,
-  TASK_STATES,
-  type TaskStatus,
-} from '../../model/task.ts';
+import { CONDITIONS, TASK_STATES, type TaskStatus } from '../../model/task.ts';
 import { KIND_FILTERS, TASK_KINDS } from '../../model/tasks/kind.ts';
-import { MAX_TIME_MARKS } from '../../model/tasks/output-times.ts';
-import { MAX_DEPENDENCIES } from '../../model/workflow.ts';
-import { PARAMETER_PATTERN } from '../../model/workflow-parameters.ts';
 import {
-  Closed,
-  closed,
-  Duration,
-  FieldProblemFields,
-  Id,
-  Nullable,
-  ReadonlyList,
-  RequestId,
-  Time,
-} from './common.ts';
-import { requestFields, viewFields } from './options.ts';
-import { BrotliPayloadSchema, PAYLOAD_FIELDS, RunSchema } from './run.ts';
+  AttemptOutcomeSchema,
+  AttemptResultSchema,
+  AttemptSchema,
+  ProgressSchema,
+} from './attempts.ts';
+import { Nullable } from './common.ts';
+import { viewFields } from './options.ts';
 
-/** Exported so that OpenAPI has it as a named schema. */
-export const ConstraintSchema = Type.Unsafe(CONSTRAINT.schema);
-
-const ConditionSchema = Type.Enum(CONDITIONS);
-export const DependsOn = Type.Array(
-  Type.Union([
-    Id,
-    Closed({
-      id: Id,
-      on: Type.Optional(ConditionSchema),
-      results: Type.Optional(
-        Type.Boolean({
-          description: 'With false, the result of this dependency is not passed to the task',
-        }),
-      ),
-    }),
-  ]),
-  {
-    maxItems: MAX_DEPENDENCIES,
-    description:
-      'The tasks, workflows or arrays that must end before this task starts. If you give only an id, that dependency must succeed',
-  },
-);
+export const ConditionField = Type.Enum(CONDITIONS);
 export const DependencyViewSchema = Type.Object({
   id: Type.String(),
-  on: ConditionSchema,
+  on: ConditionField,
   results: Type.Optional(Type.Boolean()),
 });
-const ArrayIndex = Type.Integer({ minimum: 0, maximum: 2 ** 31 - 1 });
-/** The names of parameters or of a matrix, with their values. */
-export const ParameterMap = <Value extends Type.TSchema>(value: Value, description: string) =>
-  Type.Unsafe<{ readonly [name: string]: Static<Value> }>(
-    Type.Record(Type.String({ pattern: PARAMETER_PATTERN }), value, {
-      ...closed,
-      maxProperties: 64,
-      description,
-    }),
-  );
-export const ParameterValue = Type.String({ maxLength: 1024, pattern: '^[^\\x00]*$' });
-const ArraySchema = Type.Object(
-  {
-    from: Type.Optional(ArrayIndex),
-    to: Type.Optional(ArrayIndex),
-    inputs: Type.Optional(
-      ReadonlyList(Type.Unknown(), {
-        description:
-          'One input for each element. A handler gets it as its input, and a program gets it in QUORATE_ARRAY_INPUT',
-      }),
-    ),
-    payloads: Type.Optional(
-      Type.Array(BrotliPayloadSchema, {
-        description:
-          'The inputs of a handler in serialized form, which you can give instead of `inputs`',
-      }),
-    ),
-    matrix: Type.Optional(
-      ParameterMap(
-        ReadonlyList(ParameterValue, { maxItems: 256 }),
-        'The possible values of each parameter. The array gets one element for each combination',
-      ),
-    ),
-    maxParallel: Type.Optional(Type.Integer({ minimum: 1, maximum: 2 ** 31 - 1 })),
-  },
-  {
-    ...closed,
-    description:
-      'Runs the task many times, as an array of tasks with the ids ID:INDEX. There is one element for each index from `from` to `to` (inclusive), for each entry of `inputs`, or for each combination in `matrix`',
-  },
-);
-
-/** A task to submit. Everything but `run` has a default; the default id is a new UUID v7. */
-export const TaskRequestSchema = Closed({
-  id: Type.Optional(Id),
-  run: RunSchema,
-  ...requestFields(REQUEST_ROWS),
-  dependsOn: Type.Optional(DependsOn),
-  array: Type.Optional(ArraySchema),
-  failFast: Type.Optional(
-    Type.Boolean({
-      description:
-        'When one task of the array or workflow fails, the remaining tasks are cancelled',
-    }),
-  ),
-  archive: Type.Optional(
-    Type.String({
-      ...PREVIEW,
-      description:
-        'A tar.gz of at most 8 MiB, in base64. Each attempt of a program or container gets its own copy of these files as its working directory. `packFiles` in the SDK and `--send` make such an archive',
-    }),
-  ),
-});
-/**
- * A task to submit. All but `run` is optional. A duration is milliseconds, or a string like
- * `'1h30m'`.
- */
-export type TaskRequest = Static<typeof TaskRequestSchema>;
-
-export const CallerId = Type.Optional({
-  ...Id,
-  description:
-    'A random id that stays the same when you repeat this request. Send it if you may later cancel the task with `unlessJoined`. Any submit with another `callerId`, or with none, joins the task',
-} as typeof Id);
-export const IsCreator = Type.Optional(
-  Type.Boolean({
-    description:
-      "True if the task is unfinished, and was created with this request's `callerId`. Absent otherwise",
-  }),
-);
-export const SubmitRequestSchema = Closed({ ...TaskRequestSchema.properties, callerId: CallerId });
-export type SubmitRequest = Static<typeof SubmitRequestSchema>;
-
-export const RerunBodySchema = Closed({
-  id: Type.Optional({
-    ...Id,
-    description: 'The id of the copy. Default: a new UUID v7',
-  } as typeof Id),
-});
-
-export const TaskUpdateSchema = Closed({
-  priority: Type.Optional(Type.Unsafe<number>(TASK_ROWS.priority.schema)),
-  runAt: Type.Optional(
-    Time(
-      "The new start time, or `now`. It replaces the task's `runAt`, its `delay` and any current backoff",
-    ),
-  ),
-});
-/** The changes of a pending task: its `priority`, its `runAt`, or both. */
-export type TaskUpdate = Static<typeof TaskUpdateSchema>;
 
 export const TaskStateSchema = Type.Enum(TASK_STATES);
 
@@ -184,175 +39,7 @@ export const TaskCountsSchema = Type.Object({
 /** How many tasks match a filter, in all and in each state. */
 export type TaskCounts = Static<typeof TaskCountsSchema>;
 
-export const AttemptOutcomeSchema = Type.Enum(ATTEMPT_OUTCOMES);
-
-const Position = Nullable(Type.Integer({ minimum: 0, maximum: 2 ** 31 - 1 }));
-const StackFrameSchema = Type.Object({
-  functionName: Type.String({
-    maxLength: 2048,
-    description: 'The name of the function, or empty for an anonymous function',
-  }),
-  file: Type.String({ maxLength: 2048 }),
-  line: Position,
-  column: Position,
-  isUser: Type.Boolean({
-    description: 'Whether the frame is in your own code, as opposed to the runtime or a library',
-  }),
-});
-const ErrorFields = {
-  name: Type.String({ maxLength: 1024 }),
-  message: Type.String({ maxLength: 8192 }),
-  code: Type.Union([Type.String({ maxLength: 1024 }), Type.Number(), Type.Null()]),
-  status: Type.Optional(
-    Type.Integer({
-      minimum: 100,
-      maximum: 599,
-      description: 'The HTTP or SMTP status of the error',
-    }),
-  ),
-  frames: Type.Optional(
-    Type.Array(StackFrameSchema, {
-      maxItems: 256,
-      description: 'The stack trace, with the innermost call first',
-    }),
-  ),
-};
-export const ErrorChainSchema = Type.Unsafe<readonly SerializedError[]>(
-  Type.Array(
-    Type.Object({
-      ...ErrorFields,
-      details: Type.Optional(
-        Type.String({
-          maxLength: MAX_ERROR_DETAILS_CHARS,
-          description:
-            "The fields of a child task's error, in the form that the parent's worker reads",
-        }),
-      ),
-      members: Type.Optional(
-        Type.Array(Type.Object(ErrorFields), {
-          maxItems: 10,
-          description: 'The errors that an AggregateError contains',
-        }),
-      ),
-    }),
-    { maxItems: 10, description: 'The thrown error, followed by its chain of causes' },
-  ),
-);
-
-export const AttemptSchema = Type.Object({
-  attempt: Type.Integer(),
-  epoch: Type.Integer(),
-  nodeId: Type.String(),
-  assignedAt: Type.Number(),
-  startedAt: Nullable(Type.Number()),
-  finishedAt: Nullable(Type.Number()),
-  outcome: Nullable(AttemptOutcomeSchema),
-  reason: Nullable(Type.String()),
-  errors: ErrorChainSchema,
-});
-
-/** A value of 1 MiB has at most 39,000 dates, each of which takes at most two characters here. */
-export const DateRunsSchema = Type.String({
-  ...INTERNAL,
-  maxLength: 80_000,
-  pattern: '^[0-9,]+$',
-  description: 'Which strings of the value were dates',
-});
-
-export const AttemptResultSchema = Type.Object({
-  exitCode: Nullable(Type.Integer({ minimum: -1, maximum: 255 })),
-  signal: Nullable(Type.String({ maxLength: 32 })),
-  output: Type.String({ maxLength: 262_144 }),
-  outputTruncated: Type.Boolean(),
-  stdoutMasked: Type.Boolean({
-    description:
-      'Whether the worker has masked a secret in stdout, or may have done so before it was restarted',
-  }),
-  outputHasGap: Type.Boolean({
-    description: "Whether the worker may have missed or repeated a part of a container's output",
-  }),
-  /** How many earlier bytes were dropped from the beginning of `output`. */
-  outputOffset: Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER }),
-  /** The byte lengths of the alternating parts of stdout and stderr. Empty if all is stdout. */
-  outputSegments: ReadonlyList(Type.Integer({ minimum: 0, maximum: 262_144 }), {
-    maxItems: 10_000,
-  }),
-  /** The exact bytes if they are not UTF-8. The limit is the length of 262,144 bytes in base64. */
-  outputBase64: Nullable(Type.String({ maxLength: 349_528 })),
-  outputTimes: Type.Optional(
-    ReadonlyList(Type.Integer({ minimum: -(2 ** 45), maximum: 2 ** 45 }), {
-      maxItems: 2 * MAX_TIME_MARKS,
-      description:
-        'When the lines of the output arrived, as pairs of numbers: the bytes and the milliseconds since the pair before. The first pair counts from the beginning of the output and from 1970. Missing if no times were recorded',
-    }),
-  ),
-  files: Type.Optional(
-    Type.Object(
-      {
-        count: Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER }),
-        bytes: Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER }),
-        sha256: Type.String({ pattern: '^[0-9a-f]{64}$' }),
-      },
-      {
-        ...PREVIEW,
-        description:
-          'The number of files that the task has collected, and the size and checksum of their tar archive',
-      },
-    ),
-  ),
-  value: Type.Unknown(),
-  ...PAYLOAD_FIELDS,
-  error: Nullable(Type.String({ maxLength: 65_536 })),
-  errors: ErrorChainSchema,
-  nonRetryable: Type.Boolean(),
-});
-
-/**
- * The result for each submitted task. `existing` means that the task was submitted before. `error`
- * is set if the task was rejected, which does not affect the other tasks.
- */
-export const SubmitResultSchema = Type.Object({
-  id: Type.String(),
-  state: Nullable(TaskStateSchema),
-  existing: Type.Boolean(),
-  isCreator: IsCreator,
-  revision: Type.Integer(),
-  error: Nullable(
-    Type.Object({
-      code: Type.String(),
-      detail: Type.String(),
-      retryAfterMs: Type.Optional(
-        Type.Integer({ description: 'After how long the same submit may succeed' }),
-      ),
-      ...FieldProblemFields,
-    }),
-  ),
-  /** Only with `wait`, if the task has finished and the response is not too large yet. */
-  result: Type.Optional(AttemptResultSchema),
-});
-/**
- * The outcome of one submitted task. `existing` means that the task was submitted before, or that
- * another task holds its unique key, in which case `id` is the id of that other task. `error` is
- * null unless the task was rejected.
- */
-export type SubmitResult = Static<typeof SubmitResultSchema>;
-export const SubmitTasksResponseSchema = Type.Object({
-  results: Type.Array(SubmitResultSchema),
-  acceptsZstd: Type.Optional(
-    Type.Boolean({
-      ...INTERNAL,
-      description: 'True if an input used Brotli, although the cluster accepts zstd',
-    }),
-  ),
-});
-
-export const ProgressSchema = Type.Object({
-  fraction: Nullable(Type.Number({ minimum: 0, maximum: 1 })),
-  message: Nullable(Type.String({ maxLength: 1024 })),
-  data: Type.Optional(Type.Unknown({ description: 'Any JSON value of at most 16 KiB' })),
-});
-
-const PendingReasonSchema = Type.Unsafe<PendingReason | null>(
+export const PendingReasonField = Type.Unsafe<PendingReason | null>(
   Nullable(
     Type.Enum([...PENDING_REASONS], {
       description:
@@ -361,7 +48,7 @@ const PendingReasonSchema = Type.Unsafe<PendingReason | null>(
   ),
 );
 
-const TaskKindSchema = Type.Enum(TASK_KINDS, {
+export const TaskKindField = Type.Enum(TASK_KINDS, {
   description:
     "A `job` is work that was submitted. A `workflow` represents a whole workflow or array. An `instance` is a replica of a service. A `rollout` task is a service's preflight or `beforeRollout` task. A `backup` task backs up or restores a volume",
 });
@@ -381,8 +68,8 @@ export const PreemptorSchema = Nullable(
 export const TaskViewFields = {
   id: Type.String(),
   state: TaskStateSchema,
-  kind: TaskKindSchema,
-  pendingReason: PendingReasonSchema,
+  kind: TaskKindField,
+  pendingReason: PendingReasonField,
   run: Type.Unknown(),
   ...viewFields(TASK_ROWS),
   attempt: Type.Integer(),
@@ -541,234 +228,8 @@ export type TaskView = {
   // Spelled out, because TypeBox's own type for this many fields is too deep for the compiler.
   [Name in keyof typeof TaskViewFields]: Static<(typeof TaskViewFields)[Name]>;
 } & Static<typeof OptionalViewFieldsSchema>;
-const ALL_VIEW_FIELDS: Type.TProperties = {
+export const ALL_VIEW_FIELDS: Type.TProperties = {
   ...TaskViewFields,
   ...OptionalViewFieldsSchema.properties,
 };
 export const TaskViewSchema = Type.Unsafe<TaskView>(Type.Object(ALL_VIEW_FIELDS));
-
-const TaskRejectionSchema = Type.Object({
-  id: Type.String(),
-  code: Type.String(),
-  detail: Type.String(),
-});
-export type TaskRejection = Static<typeof TaskRejectionSchema>;
-
-/**
- * A task after its retry. `dependents` has the ids of up to 1000 tasks that had ended because of
- * it. If those tasks were to be retried too, `rejectedDependents` has the first 100 that were not.
- */
-export type RetriedTask = TaskView & {
-  dependents?: string[];
-  rejectedDependents?: TaskRejection[];
-};
-export const RetriedTaskSchema = Type.Unsafe<RetriedTask>(
-  Type.Object({
-    ...ALL_VIEW_FIELDS,
-    dependents: Type.Optional(
-      Type.Array(Type.String(), {
-        description:
-          'Up to 1000 tasks that had ended because of this task, or because of the same root cause',
-      }),
-    ),
-    rejectedDependents: Type.Optional(
-      Type.Array(TaskRejectionSchema, {
-        description: 'With `dependents=retry`: the first 100 dependents that could not be retried',
-      }),
-    ),
-  }),
-);
-
-export const CheckpointName = Type.String({ minLength: 1, maxLength: MAX_NAME_CHARS });
-const CheckpointViewSchema = Type.Object({
-  kind: Type.Enum(VIEW_KINDS, {
-    description:
-      'The kind of entry. A `failure` is a step that has failed for good. A `backoff` is a failed try of a step, with the wait for the next try. A `wait` waits for the signal with this name. A `value` was set with `setCheckpoint`. A `signal` has arrived, but no wait has taken it yet',
-  }),
-  name: Type.String(),
-  createdAt: Type.Number(),
-  until: Nullable(Type.Number({ description: 'When a sleep or wait ends at the latest' })),
-  endedAt: Nullable(
-    Type.Number({
-      description: 'When the entry ended, or null while the handler is still waiting for it',
-    }),
-  ),
-  workflowId: Nullable(Type.String({ description: 'The workflow that holds the children' })),
-  tries: Nullable(Type.Integer({ description: 'How often a step has been tried so far' })),
-  elapsedMs: Type.Integer({
-    description: 'For a step, how long its body ran before `createdAt`. For other kinds, this is 0',
-  }),
-  wasAborted: Type.Optional(
-    Type.Boolean({
-      description:
-        'True for a step that returned after a cancel had aborted its signal, so that its value may be incomplete',
-    }),
-  ),
-  error: Nullable(Type.String({ description: 'Why a step, a wait or the children have failed' })),
-  value: Type.Unknown(),
-  ...PAYLOAD_FIELDS,
-});
-/** A step, wait, signal or value of a handler's task. Times are milliseconds since 1970. */
-export type CheckpointView = Static<typeof CheckpointViewSchema>;
-export const CheckpointsSchema = Type.Object({
-  checkpoints: Type.Array(CheckpointViewSchema),
-  open: Type.Array(CheckpointViewSchema, {
-    description: 'The newest 100 waits that have not ended',
-  }),
-  steps: Type.Integer({ description: 'How many steps have finished' }),
-  cursor: Nullable(Type.String({ description: 'The cursor for the page before this page' })),
-});
-export const SignalBodySchema = Closed({
-  name: CheckpointName,
-  requestId: RequestId,
-  value: Type.Optional(Type.Unknown()),
-  ...PAYLOAD_FIELDS,
-  payload: Type.Optional(BrotliPayloadSchema),
-});
-
-export const BulkProgressSchema = Type.Object({
-  isSearching: Type.Boolean({
-    description: 'Whether the search is still going on, in which case `total` may still grow',
-  }),
-  found: Type.Record(Type.String(), Type.Integer(), {
-    description:
-      'What the latest search has found. Jobs are counted by state, and other tasks by kind',
-  }),
-  total: Type.Integer({ description: 'How many tasks are selected' }),
-  changed: Type.Integer({
-    description: 'How many tasks have been changed in all calls so far',
-  }),
-  descendants: Type.Optional(
-    Type.Integer({
-      description:
-        'Only in a delete, once the search has ended: how many members, children and further descendants go with the selected tasks. Workflows, and tasks that are selected themselves, are not counted',
-    }),
-  ),
-  rejectedCount: Type.Integer(),
-  rejected: Type.Array(TaskRejectionSchema, {
-    description: 'The first 100 tasks that could not be changed',
-  }),
-  leftOut: Type.Optional(
-    Type.Array(Type.String(), {
-      description:
-        'Only in a dry run of a retry or a delete: the ids of all tasks that will be left out, such as a task that has undone its work, or a child for which an ancestor no longer waits. These tasks also count as rejected',
-    }),
-  ),
-  cursor: Nullable(
-    Type.String({
-      description:
-        'Repeat the request with this cursor to continue. It is null when nothing is left to do',
-    }),
-  ),
-});
-/** How far a change by filter has come. */
-export type BulkProgress = Static<typeof BulkProgressSchema>;
-
-export const DeleteTaskResponseSchema = Type.Object({
-  revision: Type.Integer(),
-  descendants: Type.Optional(
-    Type.Integer({
-      description:
-        'How many members, children and further descendants this request has deleted, without workflows. To count them beforehand, send the id to `POST /v1/tasks/delete` with `dryRun`',
-    }),
-  ),
-});
-
-export const NamedRetrySchema = Type.Union([
-  Type.Object({ state: TaskStateSchema, dependents: Type.Array(Type.String()) }),
-  Type.Object({ code: Type.String(), detail: Type.String() }),
-]);
-/** The state of a task after its retry and the tasks that had ended because of it, or an error. */
-export type NamedRetry = Static<typeof NamedRetrySchema>;
-
-export const PurgeBodySchema = Closed({
-  olderThan: Duration('olderThan', 'Deletes only the tasks that finished at least this long ago'),
-  kind: KindFilterSchema,
-  queue: Type.Optional(Id),
-  state: Type.Optional(Type.Enum(['succeeded', 'failed', 'cancelled'])),
-});
-/** Limits a purge to one queue, or to tasks that ended in one state. */
-export type PurgeFilter = Omit<Static<typeof PurgeBodySchema>, 'olderThan'>;
-export const PurgeResponseSchema = Type.Object({ purged: Type.Integer(), more: Type.Boolean() });
-
-export const ExplanationSchema = Type.Object({
-  id: Type.String(),
-  state: TaskStateSchema,
-  /** A sentence for people. */
-  summary: Type.String(),
-  /** What would unblock the task, one sentence each. */
-  unblock: Type.Array(Type.String()),
-  pendingReason: PendingReasonSchema,
-  waitsFor: Type.Optional(
-    Type.Array(Type.String(), {
-      description:
-        'The chain of tasks that this task is waiting for. Of a long chain, you get the first nine tasks and the last task',
-    }),
-  ),
-  facts: Type.Array(Type.String(), {
-    description:
-      'The information in `position`, `competing`, `reservation` and `recentWaits`, written as sentences',
-  }),
-  position: Nullable(
-    Type.Integer({
-      description:
-        "The task's position, starting at 1, among the due tasks of its queue that could use the same nodes. If several groups take turns, this is an estimate. It is null if the task is not due, or if no node could run it",
-    }),
-  ),
-  competing: Type.Array(
-    Type.Object({
-      queue: Nullable(
-        Type.String({
-          description:
-            'The name of the queue. After the first ten queues, one entry with null sums up all the others',
-        }),
-      ),
-      running: Type.Integer(),
-      pending: Type.Integer(),
-      maxPriority: Nullable(
-        Type.Integer({ description: 'The highest priority among the pending tasks' }),
-      ),
-    }),
-    {
-      description:
-        'The other tasks that are using, or waiting for, the nodes that could run this task',
-    },
-  ),
-  reservation: Nullable(
-    Type.Object(
-      {
-        nodeId: Type.String(),
-        taskId: Nullable(
-          Type.String({
-            description:
-              'The task for which the node is reserved, or null if the caller may not see that task',
-          }),
-        ),
-        kind: TaskKindSchema,
-        priority: Type.Integer(),
-      },
-      {
-        description:
-          "The task's own reservation of a node. If it has none, this is another task's reservation that keeps this task off a node",
-      },
-    ),
-  ),
-  recentWaits: Nullable(
-    Type.Object(
-      { count: Type.Integer(), meanMs: Type.Number(), maxMs: Type.Number() },
-      {
-        description:
-          "How long attempts in the task's queue have waited during the last five minutes",
-      },
-    ),
-  ),
-  nodes: Type.Array(
-    Type.Object({
-      nodeId: Type.String(),
-      fits: Type.Boolean(),
-      reasons: Type.Array(Type.Object({ code: Type.String(), detail: Type.String() })),
-    }),
-  ),
-});
-/** Why a task does or does not run, as sentences for people and as fields for programs. */
-export type Explanation = Static<typeof ExplanationSchema>;

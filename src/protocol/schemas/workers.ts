@@ -34,6 +34,8 @@ import {
 } from '../../model/volume.ts';
 import type { DependencyTraces } from '../handlers.ts';
 import { MAX_IMAGE_CHARS, MAX_REPORTED_IMAGES } from '../image-name.ts';
+import { AttemptResultSchema, DateRunsSchema, ProgressSchema } from './attempts.ts';
+import { CheckpointName } from './checkpoints.ts';
 import { ClusterRefSchema } from './cluster.ts';
 import {
   closed,
@@ -48,15 +50,8 @@ import {
 import { CapabilitiesSchema, NodeUsageSchema } from './nodes.ts';
 import { BrotliPayloadSchema } from './run.ts';
 import { InstanceStatusSchema } from './services.ts';
-import {
-  AttemptResultSchema,
-  CheckpointName,
-  DateRunsSchema,
-  ProgressSchema,
-  type TaskRequest,
-  TaskRequestSchema,
-  TaskViewFields,
-} from './tasks.ts';
+import { type TaskRequest, TaskRequestSchema } from './task-requests.ts';
+import { TaskViewFields } from './tasks.ts';
 import { AttemptUsageSchema } from './usage.ts';
 import { SetAsideCopySchema, VolumeLeftoverSchema, VolumeRefSchema } from './volumes.ts';
 

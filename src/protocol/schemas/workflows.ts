@@ -5,20 +5,18 @@ import { PENDING_REASONS } from '../../model/queue.ts';
 import { INTERNAL } from '../../model/stability.ts';
 import { FINISHED_STATES } from '../../model/task.ts';
 import { MAX_WORKFLOW_TASKS, MEMBER_STATES } from '../../model/workflow.ts';
+import { DateRunsSchema, ErrorChainSchema } from './attempts.ts';
 import { Closed, Id, Labels, Nullable } from './common.ts';
 import { PAYLOAD_FIELDS } from './run.ts';
 import {
   CallerId,
-  DateRunsSchema,
-  DependencyViewSchema,
   DependsOn,
-  ErrorChainSchema,
   IsCreator,
   ParameterMap,
   ParameterValue,
   TaskRequestSchema,
-  TaskStateSchema,
-} from './tasks.ts';
+} from './task-requests.ts';
+import { DependencyViewSchema, TaskStateSchema } from './tasks.ts';
 
 // A workflow has one archive for all its tasks.
 const { archive, ...MemberFields } = TaskRequestSchema.properties;

@@ -20,7 +20,7 @@ import { NO_DEVICES, type Task } from '../../model/task.ts';
 import { isJob } from '../../model/tasks/kind.ts';
 import { shell } from '../../model/text/shell.ts';
 import { FILES_RELEASE, findGrants } from '../../model/worker-features.ts';
-import type { Explanation } from '../../protocol/schemas/tasks.ts';
+import type { Explanation } from '../../protocol/schemas/explanation.ts';
 import { formatResume } from '../../protocol/text/queues.ts';
 import type { ExplainContext } from './context.ts';
 import { formatAmount, formatConstraint, formatDevices, type ReasonCode } from './filters.ts';

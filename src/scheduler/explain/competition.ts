@@ -11,7 +11,7 @@ import type { Task } from '../../model/task.ts';
 import { isJob } from '../../model/tasks/kind.ts';
 import type { ClusterTime } from '../../model/time.ts';
 import { getOrCreate } from '../../model/util/multimap.ts';
-import type { Explanation } from '../../protocol/schemas/tasks.ts';
+import type { Explanation } from '../../protocol/schemas/explanation.ts';
 import type { Scope } from '../nodes/node-index.ts';
 import type { Scheduler } from '../scheduler.ts';
 import { estimatePosition } from './position.ts';

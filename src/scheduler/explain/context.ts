@@ -1,6 +1,6 @@
 import type { Task } from '../../model/task.ts';
 import type { ClusterTime } from '../../model/time.ts';
-import type { Explanation } from '../../protocol/schemas/tasks.ts';
+import type { Explanation } from '../../protocol/schemas/explanation.ts';
 import type { Scheduler } from '../scheduler.ts';
 
 /** The information that an explanation needs in addition to the cluster state. */

@@ -18,7 +18,7 @@ import { partsOf } from '../../model/access/scope.ts';
 import type { TaskId } from '../../model/ids.ts';
 import type { Task } from '../../model/task.ts';
 import { shell } from '../../model/text/shell.ts';
-import type { Explanation } from '../../protocol/schemas/tasks.ts';
+import type { Explanation } from '../../protocol/schemas/explanation.ts';
 import type { ExplainContext } from './context.ts';
 
 const MAX_CHAIN = 100_000;

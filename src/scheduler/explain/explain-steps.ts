@@ -13,7 +13,7 @@ import type { Task } from '../../model/task.ts';
 import { formatSubtasks } from '../../model/tasks/subtasks.ts';
 import { shell } from '../../model/text/shell.ts';
 import type { ClusterTime } from '../../model/time.ts';
-import type { Explanation } from '../../protocol/schemas/tasks.ts';
+import type { Explanation } from '../../protocol/schemas/explanation.ts';
 import type { ExplainContext } from './context.ts';
 
 const MAX_LISTED = 10;

@@ -17,7 +17,7 @@ import type { Task } from '../../model/task.ts';
 import { isJob } from '../../model/tasks/kind.ts';
 import { formatPreemptor, MAX_PREEMPTIONS } from '../../model/tasks/preemption.ts';
 import { formatDuration } from '../../model/text/durations.ts';
-import type { Explanation } from '../../protocol/schemas/tasks.ts';
+import type { Explanation } from '../../protocol/schemas/explanation.ts';
 import { listReservedAgainst, listReservedCapacity } from '../capacity/reserved-capacity.ts';
 import { advise, adviseOnPriority } from './advice.ts';
 import { findCompetition } from './competition.ts';

@@ -10,7 +10,8 @@ import type { ManagerOptions } from '../../../src/manager/options.ts';
 import { getNewestVersion, VERSIONS } from '../../../src/model/versions.ts';
 import type { ClusterView } from '../../../src/protocol/schemas/cluster.ts';
 import type { NodeView } from '../../../src/protocol/schemas/nodes.ts';
-import type { SubmitResult, TaskView } from '../../../src/protocol/schemas/tasks.ts';
+import type { SubmitResult } from '../../../src/protocol/schemas/task-requests.ts';
+import type { TaskView } from '../../../src/protocol/schemas/tasks.ts';
 import type {
   AssignmentUpdate,
   RegisterResponse,

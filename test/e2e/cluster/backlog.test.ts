@@ -3,7 +3,7 @@
  * LONG=1 runs all kinds, and KIND=NAME one.
  */
 
-import type { TaskRequest } from '../../../src/protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../../src/protocol/schemas/task-requests.ts';
 import { TestCluster } from '../../support/e2e/cluster.ts';
 import { submitUntil } from '../../support/e2e/fill.ts';
 import t from '../../support/exact-tap.ts';

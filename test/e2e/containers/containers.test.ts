@@ -14,7 +14,8 @@ import {
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { TaskRequest, TaskView } from '../../../src/protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../../src/protocol/schemas/task-requests.ts';
+import type { TaskView } from '../../../src/protocol/schemas/tasks.ts';
 import { systemClock } from '../../../src/shared/clock.ts';
 import { DockerClient } from '../../../src/worker/executors/docker/client.ts';
 import { findDockerSocket } from '../../../src/worker/executors/docker/docker-config.ts';

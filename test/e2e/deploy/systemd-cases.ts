@@ -4,7 +4,7 @@
  */
 
 import { QuorateClient } from '../../../src/client/index.ts';
-import type { TaskRequest } from '../../../src/protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../../src/protocol/schemas/task-requests.ts';
 import t, { type Test } from '../../support/exact-tap.ts';
 import { eventually, GUEST_ADDRESS, Guest, STEP_TIMEOUT_MS } from './guest.ts';
 import { readSystemdRecipe } from './page.ts';

@@ -10,7 +10,8 @@
 import { chmodSync, existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Child } from '../../../src/cli/lib/processes/children.ts';
-import type { TaskRequest, TaskView } from '../../../src/protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../../src/protocol/schemas/task-requests.ts';
+import type { TaskView } from '../../../src/protocol/schemas/tasks.ts';
 import { systemClock } from '../../../src/shared/clock.ts';
 import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.ts';
 import { TestCluster, temporary } from '../../support/e2e/cluster.ts';

@@ -22,7 +22,7 @@ import { connect, createServer } from 'node:net';
 import { join } from 'node:path';
 import { pipeline } from 'node:stream';
 import type { Child } from '../../../src/cli/lib/processes/children.ts';
-import type { TaskRequest } from '../../../src/protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../../src/protocol/schemas/task-requests.ts';
 import { Links } from '../../chaos/links.ts';
 import { CLI } from '../../support/command.ts';
 import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.ts';

@@ -4,7 +4,7 @@ import { LocalServer } from '../../../src/manager/api/local.ts';
 import { createMetrics } from '../../../src/manager/metrics/create-metrics.ts';
 import type { Replica } from '../../../src/manager/replica/replica.ts';
 import type { RouteName } from '../../../src/protocol/routes.ts';
-import type { TaskRequest } from '../../../src/protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../../src/protocol/schemas/task-requests.ts';
 import { silentLogger } from '../../../src/shared/logger.ts';
 import {
   VirtualCluster,

@@ -1,5 +1,5 @@
 import { KILL_MARGIN_MS } from '../../../src/model/tasks/lease.ts';
-import type { TaskRequest } from '../../../src/protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../../src/protocol/schemas/task-requests.ts';
 import {
   createOutcome,
   type ExecutionOutcome,

@@ -1,5 +1,5 @@
 import { type QuorateClient, QuorateError } from '../../../src/client/index.ts';
-import type { TaskRequest } from '../../../src/protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../../src/protocol/schemas/task-requests.ts';
 import type { HandlerContext } from '../../../src/worker/index.ts';
 import { fail } from '../../support/simulated/failure.ts';
 import type { SimRandom } from '../../support/simulated/random.ts';

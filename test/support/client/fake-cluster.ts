@@ -9,7 +9,8 @@ import {
 } from '../../../src/protocol/errors.ts';
 import type { RequestInput, ResponseOf } from '../../../src/protocol/http.ts';
 import type { RouteName } from '../../../src/protocol/routes.ts';
-import type { SubmitResult, TaskRequest, TaskView } from '../../../src/protocol/schemas/tasks.ts';
+import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas/task-requests.ts';
+import type { TaskView } from '../../../src/protocol/schemas/tasks.ts';
 import type {
   Assignment,
   AssignmentUpdate,

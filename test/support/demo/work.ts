@@ -3,7 +3,7 @@ import { createHash } from 'node:crypto';
 import { createReadStream } from 'node:fs';
 import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
-import type { TaskRequest } from '../../../src/protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../../src/protocol/schemas/task-requests.ts';
 
 /** The demo's input: the installed files, and the tasks that hash them. */
 

@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto';
 import type { QuorateError } from '../../../src/protocol/errors.ts';
-import type { TaskRequest } from '../../../src/protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../../src/protocol/schemas/task-requests.ts';
 import type { TestCluster } from './cluster.ts';
 
 /** After an election, part of a batch can have these errors. The SDK passes them on. */

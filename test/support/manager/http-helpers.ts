@@ -14,7 +14,7 @@ import { WorkQueue } from '../../../src/manager/overload/work-queue.ts';
 import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.ts';
 import { API_ERRORS, type ErrorCode, type Problem } from '../../../src/protocol/errors.ts';
 import { type RouteName, routes } from '../../../src/protocol/routes.ts';
-import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas/tasks.ts';
+import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas/task-requests.ts';
 import type { AssignmentUpdate } from '../../../src/protocol/schemas/workers.ts';
 import { systemClock } from '../../../src/shared/clock.ts';
 import type { Test } from '../exact-tap.ts';

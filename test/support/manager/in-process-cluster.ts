@@ -15,7 +15,7 @@ import { type ClusterVersion, isVersionUnset } from '../../../src/model/versions
 import { QuorateError } from '../../../src/protocol/errors.ts';
 import type { RequestInput, ResponseOf } from '../../../src/protocol/http.ts';
 import type { RouteName } from '../../../src/protocol/routes.ts';
-import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas/tasks.ts';
+import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas/task-requests.ts';
 import type { RequestResult, Transport } from '../../../src/protocol/transport.ts';
 import { systemClock } from '../../../src/shared/clock.ts';
 import { silentLogger } from '../../../src/shared/logger.ts';

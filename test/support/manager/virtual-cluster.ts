@@ -33,7 +33,7 @@ import {
 import { problem, QuorateError } from '../../../src/protocol/errors.ts';
 import type { RequestInput } from '../../../src/protocol/http.ts';
 import type { JsonRoute, RouteName } from '../../../src/protocol/routes.ts';
-import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas/tasks.ts';
+import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas/task-requests.ts';
 import type { AssignmentUpdate, RegisterResponse } from '../../../src/protocol/schemas/workers.ts';
 import type { Transport } from '../../../src/protocol/transport.ts';
 import type { WorkerHeartbeat } from '../../../src/protocol/worker-messages.ts';

@@ -14,7 +14,7 @@ import { isRollingOut, type RolloutState } from '../../../src/model/service.ts';
 import { must } from '../../../src/model/util/invariant.ts';
 import type { Handlers } from '../../../src/protocol/handlers.ts';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
-import type { TaskRequest } from '../../../src/protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../../src/protocol/schemas/task-requests.ts';
 import type { Assignment } from '../../../src/protocol/schemas/workers.ts';
 import { formatRun } from '../../../src/protocol/text/run.ts';
 import { sleep } from '../../../src/shared/clock.ts';

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { parseDurationFlag } from '../../../src/cli/lib/flags/parse.ts';
 import { specFromRequest } from '../../../src/cluster/commands/tasks/spec.ts';
 import { taskId } from '../../../src/model/ids.ts';
-import { TaskRequestSchema } from '../../../src/protocol/schemas/tasks.ts';
+import { TaskRequestSchema } from '../../../src/protocol/schemas/task-requests.ts';
 import { EXIT } from '../../../src/terminal/exit.ts';
 import t from '../../support/exact-tap.ts';
 import { packageRoot } from '../../support/package-root.ts';

@@ -20,11 +20,9 @@ import { TASK_OPTIONS } from '../../../src/model/task.ts';
 import { optionsOf } from '../../../src/model/tasks/spec.ts';
 import { pluralize } from '../../../src/model/text/counts.ts';
 import type { HandlerContext } from '../../../src/protocol/handlers.ts';
-import {
-  type Explanation,
-  TaskRequestSchema,
-  type TaskView,
-} from '../../../src/protocol/schemas/tasks.ts';
+import type { Explanation } from '../../../src/protocol/schemas/explanation.ts';
+import { TaskRequestSchema } from '../../../src/protocol/schemas/task-requests.ts';
+import type { TaskView } from '../../../src/protocol/schemas/tasks.ts';
 import { formatError } from '../../../src/terminal/exit.ts';
 import { formatCount, formatDuration } from '../../../src/terminal/output.ts';
 import t from '../../support/exact-tap.ts';

@@ -3,7 +3,7 @@ import { basename, dirname } from 'node:path';
 import { isWindows } from '../../../../system/platform.ts';
 import type { QuorateClient } from '../../../client/index.ts';
 import type { Manifest, ServiceDefinition } from '../../../protocol/schemas/services.ts';
-import type { TaskRequest } from '../../../protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../../protocol/schemas/task-requests.ts';
 import { locateModule } from '../../../shared/package.ts';
 
 const SERVER = locateModule('src/cli/lib/demo/server.ts');

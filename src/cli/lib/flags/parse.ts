@@ -8,7 +8,7 @@ import {
 } from '../../../model/ids.ts';
 import { parseDurationMs } from '../../../model/text/durations.ts';
 import { parsePayload } from '../../../model/util/json-numbers.ts';
-import type { TaskRequest } from '../../../protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../../protocol/schemas/task-requests.ts';
 import { parseBytes } from '../../../protocol/sizes.ts';
 import { type Endpoint, parseEndpoint } from '../../../shared/endpoint.ts';
 import { UsageError } from '../../../terminal/exit.ts';

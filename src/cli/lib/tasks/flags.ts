@@ -8,7 +8,7 @@ import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../../model/options/run.ts';
 import { REQUEST_ROWS } from '../../../model/options/task.ts';
 import { CONDITIONS } from '../../../model/task.ts';
 import { shell } from '../../../model/text/shell.ts';
-import type { TaskRequest } from '../../../protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../../protocol/schemas/task-requests.ts';
 import { keepElementTexts, keepInputText } from '../../../shared/input-texts.ts';
 import { readTextFile, STDIN } from '../../../shared/text-file.ts';
 import { UsageError } from '../../../terminal/exit.ts';

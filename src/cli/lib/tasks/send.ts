@@ -7,7 +7,7 @@ import type { ArchiveRequest } from '../../../client/files/pack.ts';
 import { type Fields, isFields } from '../../../client/short-forms.ts';
 import { formatFirst } from '../../../model/text/counts.ts';
 import { type FieldPath, QuorateError } from '../../../protocol/errors.ts';
-import type { TaskRequest } from '../../../protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../../protocol/schemas/task-requests.ts';
 import { UsageError } from '../../../terminal/exit.ts';
 import { printStderr } from '../../../terminal/output.ts';
 import { sanitize } from '../../../terminal/text.ts';

@@ -9,7 +9,7 @@ import { fstatSync } from 'node:fs';
 import { mapTasks } from '../../../client/short-forms.ts';
 import { withoutUnreadableStdin } from '../../../model/tasks/archive.ts';
 import { QuorateError } from '../../../protocol/errors.ts';
-import type { TaskRequest } from '../../../protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../../protocol/schemas/task-requests.ts';
 import type { WorkflowRequest } from '../../../protocol/schemas/workflows.ts';
 import { EXIT } from '../../../terminal/exit.ts';
 import { printStderr } from '../../../terminal/output.ts';

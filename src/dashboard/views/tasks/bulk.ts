@@ -4,7 +4,8 @@
  *
  * A manager does the work: the plan is a dry run of a bulk route.
  */
-import type { BulkProgress, TaskView } from '../../../protocol/schemas/tasks.ts';
+import type { BulkProgress } from '../../../protocol/schemas/task-changes.ts';
+import type { TaskView } from '../../../protocol/schemas/tasks.ts';
 import type { ApiError } from '../../api.ts';
 import type { Caller } from '../../rights.ts';
 import { UnknownOutcome } from '../../write.ts';

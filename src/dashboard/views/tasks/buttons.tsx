@@ -1,7 +1,8 @@
 import { useState } from 'preact/hooks';
 import { hasFailedUndo } from '../../../model/steps/undo.ts';
 import { pluralize } from '../../../model/text/counts.ts';
-import type { TaskRejection, TaskView } from '../../../protocol/schemas/tasks.ts';
+import type { TaskRejection } from '../../../protocol/schemas/task-changes.ts';
+import type { TaskView } from '../../../protocol/schemas/tasks.ts';
 import { ActionButton, ConfirmButton } from '../../components/action-button.tsx';
 import { type RetryChoice, RetryChoices, useRetry } from '../../components/retry-choices.tsx';
 import { useAction, useQuery } from '../../hooks.ts';

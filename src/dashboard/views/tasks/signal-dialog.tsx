@@ -4,7 +4,7 @@
  * question. So the form looks at the task's waits before and after it sends the signal.
  */
 import { useMemo, useRef, useState } from 'preact/hooks';
-import type { CheckpointView } from '../../../protocol/schemas/tasks.ts';
+import type { CheckpointView } from '../../../protocol/schemas/checkpoints.ts';
 import { callApi, callWithRetries } from '../../api.ts';
 import { ErrorMessage } from '../../components/common.tsx';
 import { CloseButton, Dialog, Field, Form } from '../../components/form.tsx';

@@ -1,6 +1,7 @@
 import { describePayload } from '../../../model/tasks/payload.ts';
 import { stringifyJson } from '../../../model/util/json-numbers.ts';
-import type { CheckpointView, TaskView } from '../../../protocol/schemas/tasks.ts';
+import type { CheckpointView } from '../../../protocol/schemas/checkpoints.ts';
+import type { TaskView } from '../../../protocol/schemas/tasks.ts';
 import type { Bar, TimeRow } from '../../components/time-chart.tsx';
 import { linkTo } from '../../router.ts';
 import { duration, formatDateTime, preciseDuration } from '../../text.ts';

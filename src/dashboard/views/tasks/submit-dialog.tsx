@@ -4,7 +4,8 @@ import { inScope, toScope } from '../../../model/access/scope.ts';
 import { defaultQueue } from '../../../model/queue.ts';
 import { describePayload } from '../../../model/tasks/payload.ts';
 import { formatFieldProblem } from '../../../protocol/errors.ts';
-import type { TaskRequest, TaskView } from '../../../protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../../protocol/schemas/task-requests.ts';
+import type { TaskView } from '../../../protocol/schemas/tasks.ts';
 import { type ApiError, invalid } from '../../api.ts';
 import { TaskLink } from '../../components/common.tsx';
 import {

@@ -1,6 +1,6 @@
 import { useState } from 'preact/hooks';
 import { describeWaits, type WaitKind } from '../../../model/steps/history.ts';
-import type { CheckpointView } from '../../../protocol/schemas/tasks.ts';
+import type { CheckpointView } from '../../../protocol/schemas/checkpoints.ts';
 import { ConfirmButton } from '../../components/action-button.tsx';
 import { ErrorMessage } from '../../components/common.tsx';
 import { useAction } from '../../hooks.ts';

@@ -1,6 +1,6 @@
 import { stringifyJson } from '../../../model/util/json-numbers.ts';
 import type { ResponseOf } from '../../../protocol/http.ts';
-import type { SubmitResult } from '../../../protocol/schemas/tasks.ts';
+import type { SubmitResult } from '../../../protocol/schemas/task-requests.ts';
 
 /** PERF: submit results skip JSON.stringify, as ids (ID_PATTERN) and states need no escaping. */
 export function serializeResponse(route: string, response: unknown): string {

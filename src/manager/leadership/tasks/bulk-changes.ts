@@ -1,5 +1,5 @@
 import type { MonotonicTime } from '../../../model/time.ts';
-import type { BulkProgress } from '../../../protocol/schemas/tasks.ts';
+import type { BulkProgress } from '../../../protocol/schemas/task-changes.ts';
 
 /** A change by filter that is in progress, such as a cancel. Such a change takes several API calls. */
 export interface OpenChange {

@@ -7,7 +7,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import type { Browser, Page } from 'playwright-core';
 import { service } from '../../../../src/cli/lib/demo/workload.ts';
 import type { QuorateClient } from '../../../../src/client/index.ts';
-import type { TaskRequest } from '../../../../src/protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../../../src/protocol/schemas/task-requests.ts';
 import { temporary } from '../../../support/e2e/cluster.ts';
 import type { Test } from '../../../support/exact-tap.ts';
 import { LocalCluster } from '../../../support/local-cluster.ts';

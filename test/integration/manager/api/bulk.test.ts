@@ -14,7 +14,8 @@ import {
   type OpenChange,
 } from '../../../../src/manager/leadership/tasks/bulk-changes.ts';
 import { taskId } from '../../../../src/model/ids.ts';
-import type { BulkProgress, TaskRequest } from '../../../../src/protocol/schemas/tasks.ts';
+import type { BulkProgress } from '../../../../src/protocol/schemas/task-changes.ts';
+import type { TaskRequest } from '../../../../src/protocol/schemas/task-requests.ts';
 import t from '../../../support/exact-tap.ts';
 import { succeeded, VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
 

@@ -9,7 +9,7 @@
 import type { Leadership } from '../../../../src/manager/leadership/leadership.ts';
 import { Ticker } from '../../../../src/manager/replica/ticker.ts';
 import { nodeId, session, taskId } from '../../../../src/model/ids.ts';
-import type { SubmitResult } from '../../../../src/protocol/schemas/tasks.ts';
+import type { SubmitResult } from '../../../../src/protocol/schemas/task-requests.ts';
 import { atNextPeriod } from '../../../../src/shared/clock.ts';
 import t from '../../../support/exact-tap.ts';
 import {

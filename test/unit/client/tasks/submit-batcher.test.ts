@@ -16,7 +16,7 @@ import { SubmitBatcher } from '../../../../src/client/tasks/submit-batcher.ts';
 import type { EncodedPayload } from '../../../../src/model/tasks/payload.ts';
 import { problem } from '../../../../src/protocol/errors.ts';
 import { RETRYABLE_CODES } from '../../../../src/protocol/repeats.ts';
-import type { SubmitResult, TaskRequest } from '../../../../src/protocol/schemas/tasks.ts';
+import type { SubmitResult, TaskRequest } from '../../../../src/protocol/schemas/task-requests.ts';
 import { decodeValue } from '../../../../src/shared/payload.ts';
 import { FakeCluster, INVALID_PRIORITY, refusal } from '../../../support/client/fake-cluster.ts';
 import t from '../../../support/exact-tap.ts';

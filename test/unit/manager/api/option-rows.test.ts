@@ -45,7 +45,8 @@ import {
   type ServiceDefinition,
   ServiceDefinitionSchema,
 } from '../../../../src/protocol/schemas/services.ts';
-import { TaskRequestSchema, TaskViewSchema } from '../../../../src/protocol/schemas/tasks.ts';
+import { TaskRequestSchema } from '../../../../src/protocol/schemas/task-requests.ts';
+import { TaskViewSchema } from '../../../../src/protocol/schemas/tasks.ts';
 import t, { type Test } from '../../../support/exact-tap.ts';
 import { VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
 

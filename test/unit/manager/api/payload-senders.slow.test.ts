@@ -10,7 +10,7 @@ import { get } from 'node:http';
 import { brotliCompressSync, crc32 } from 'node:zlib';
 import { QuorateClient } from '../../../../src/client/index.ts';
 import type { EncodedPayload, SerializedValue } from '../../../../src/model/tasks/payload.ts';
-import type { SubmitResult } from '../../../../src/protocol/schemas/tasks.ts';
+import type { SubmitResult } from '../../../../src/protocol/schemas/task-requests.ts';
 import { encodeValue } from '../../../../src/shared/payload.ts';
 import { defineHandlers, Worker } from '../../../../src/worker/index.ts';
 import { cli } from '../../../support/e2e/cluster.ts';

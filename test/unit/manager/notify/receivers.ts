@@ -1,7 +1,7 @@
 import type { Response } from '../../../../src/manager/notify/send.ts';
 import type { Timing } from '../../../../src/manager/shared/config.ts';
 import type { ChannelDefinition } from '../../../../src/protocol/schemas/channels.ts';
-import type { TaskRequest } from '../../../../src/protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../../../src/protocol/schemas/task-requests.ts';
 import { VirtualCluster } from '../../../support/manager/virtual-cluster.ts';
 import { ServiceCluster } from '../../../support/services/service-cluster.ts';
 

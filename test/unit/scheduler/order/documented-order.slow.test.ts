@@ -4,7 +4,7 @@
  * The later tests change a schedule's `overlap`, which says whether its runs may run together.
  */
 
-import type { TaskRequest } from '../../../../src/protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../../../src/protocol/schemas/task-requests.ts';
 import { createTestCluster } from '../../../../src/testing/index.ts';
 import t, { type Test } from '../../../support/exact-tap.ts';
 

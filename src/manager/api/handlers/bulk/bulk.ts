@@ -5,7 +5,7 @@
  */
 import type { BodyOf } from '../../../../protocol/http.ts';
 import type { BulkRoute } from '../../../../protocol/routes/tasks.ts';
-import type { BulkProgress } from '../../../../protocol/schemas/tasks.ts';
+import type { BulkProgress } from '../../../../protocol/schemas/task-changes.ts';
 import type { Caller } from '../../../shared/roles.ts';
 import { implement } from '../../api.ts';
 import { parseCursor } from '../cursors.ts';

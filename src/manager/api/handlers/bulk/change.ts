@@ -16,7 +16,7 @@ import type { Task, TaskState } from '../../../../model/task.ts';
 import { must } from '../../../../model/util/invariant.ts';
 import { hasRule, type Versioned } from '../../../../model/versions.ts';
 import { QuorateError } from '../../../../protocol/errors.ts';
-import type { BulkProgress } from '../../../../protocol/schemas/tasks.ts';
+import type { BulkProgress } from '../../../../protocol/schemas/task-changes.ts';
 import type { Clock } from '../../../../shared/clock.ts';
 import type { OpenChange } from '../../../leadership/tasks/bulk-changes.ts';
 import { taskNotFound } from '../../../shared/errors.ts';

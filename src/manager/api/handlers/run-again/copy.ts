@@ -22,7 +22,7 @@ import { EXPLICIT_LOST_ATTEMPTS } from '../../../../model/tasks/attempts.ts';
 import { copyOptions, copyRunOptions } from '../../../../model/tasks/copy.ts';
 import { shell } from '../../../../model/text/shell.ts';
 import { fieldError, QuorateError } from '../../../../protocol/errors.ts';
-import type { SubmitResult, TaskRequest } from '../../../../protocol/schemas/tasks.ts';
+import type { SubmitResult, TaskRequest } from '../../../../protocol/schemas/task-requests.ts';
 import type { Replica } from '../../../replica/replica.ts';
 import { type Caller, redactFor } from '../../../shared/roles.ts';
 import type { SubmitDeps } from '../../../tasks/spec.ts';

@@ -12,7 +12,7 @@ import { getCause } from '../../../../model/workflow.ts';
 import { QuorateError } from '../../../../protocol/errors.ts';
 import type { QueryOf } from '../../../../protocol/http.ts';
 import { RETRYABLE_CODES } from '../../../../protocol/repeats.ts';
-import type { NamedRetry } from '../../../../protocol/schemas/tasks.ts';
+import type { NamedRetry } from '../../../../protocol/schemas/task-changes.ts';
 import type { Replica } from '../../../replica/replica.ts';
 import type { Caller } from '../../../shared/roles.ts';
 import { type CallContext, implement } from '../../api.ts';

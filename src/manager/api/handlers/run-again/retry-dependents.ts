@@ -15,7 +15,7 @@ import type { ClusterTime } from '../../../../model/time.ts';
 import { must } from '../../../../model/util/invariant.ts';
 import { getCause } from '../../../../model/workflow.ts';
 import type { ErrorCode } from '../../../../protocol/errors.ts';
-import type { TaskRejection } from '../../../../protocol/schemas/tasks.ts';
+import type { TaskRejection } from '../../../../protocol/schemas/task-changes.ts';
 import type { Replica } from '../../../replica/replica.ts';
 import type { Caller } from '../../../shared/roles.ts';
 import type { Refusal } from '../bulk/change.ts';

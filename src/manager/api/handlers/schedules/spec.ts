@@ -26,7 +26,7 @@ import {
   type QuorateError,
 } from '../../../../protocol/errors.ts';
 import type { ScheduleBody } from '../../../../protocol/schemas/schedules.ts';
-import type { TaskRequest } from '../../../../protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../../../protocol/schemas/task-requests.ts';
 import type { Replica } from '../../../replica/replica.ts';
 import { refuseAmbiguousWeekday, TriggerError } from '../../../schedules/cron.ts';
 import { nextOccurrence } from '../../../schedules/trigger.ts';

@@ -10,7 +10,7 @@
 import type { Outcome } from '../../../../model/command.ts';
 import { taskId } from '../../../../model/ids.ts';
 import { QuorateError } from '../../../../protocol/errors.ts';
-import type { SubmitRequest, SubmitResult } from '../../../../protocol/schemas/tasks.ts';
+import type { SubmitRequest, SubmitResult } from '../../../../protocol/schemas/task-requests.ts';
 import { ExpansionBudget } from '../../../shared/page-size.ts';
 import type { Caller } from '../../../shared/roles.ts';
 import { pauseAfterArchive } from '../../../tasks/archives.ts';

@@ -27,7 +27,7 @@ import type {
   SubmitRequest,
   SubmitResult,
   TaskRequest,
-} from '../../../../protocol/schemas/tasks.ts';
+} from '../../../../protocol/schemas/task-requests.ts';
 import type { Replica } from '../../../replica/replica.ts';
 import { MAX_PAGE_BYTES, measureView } from '../../../shared/page-size.ts';
 import type { Caller } from '../../../shared/roles.ts';

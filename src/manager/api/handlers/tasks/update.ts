@@ -6,7 +6,7 @@ import type { TaskId } from '../../../../model/ids.ts';
 import { TIME_ADVICE } from '../../../../model/options/types.ts';
 import type { Task } from '../../../../model/task.ts';
 import { fieldError, QuorateError } from '../../../../protocol/errors.ts';
-import type { TaskUpdate } from '../../../../protocol/schemas/tasks.ts';
+import type { TaskUpdate } from '../../../../protocol/schemas/task-changes.ts';
 import type { Replica } from '../../../replica/replica.ts';
 import { timeMs } from '../../../tasks/options.ts';
 

@@ -21,7 +21,7 @@ import { nodeId, taskId } from '../../../../../src/model/ids.ts';
 import type { FullSpec } from '../../../../../src/model/task.ts';
 import type { EncodedPayload } from '../../../../../src/model/tasks/payload.ts';
 import { countTasks } from '../../../../../src/model/workflow.ts';
-import type { TaskRequest } from '../../../../../src/protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../../../../src/protocol/schemas/task-requests.ts';
 import { encodeValue } from '../../../../../src/shared/payload.ts';
 import { WorkflowChecker } from '../../../../simulation/checkers/workflows.ts';
 import {

@@ -1,7 +1,7 @@
 /** Submit answers have a hand-written serializer, which must match JSON.stringify. */
 
 import { serializeResponse } from '../../../../../src/manager/api/http/result-text.ts';
-import type { SubmitResult } from '../../../../../src/protocol/schemas/tasks.ts';
+import type { SubmitResult } from '../../../../../src/protocol/schemas/task-requests.ts';
 import t from '../../../../support/exact-tap.ts';
 
 const createResult = (id: string, more: Partial<SubmitResult> = {}): SubmitResult => ({

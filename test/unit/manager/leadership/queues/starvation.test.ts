@@ -1,5 +1,5 @@
 /** A queue whose tasks find no room names the queue that holds the slots, and advises a limit. */
-import type { TaskRequest } from '../../../../../src/protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../../../../src/protocol/schemas/task-requests.ts';
 import { createTestCluster } from '../../../../../src/testing/index.ts';
 import t, { type Test } from '../../../../support/exact-tap.ts';
 import { VirtualCluster } from '../../../../support/manager/virtual-cluster.ts';

@@ -4,7 +4,7 @@ import {
   MAX_HOLD_MS,
 } from '../../../../../src/manager/replica/leader/report-hold.ts';
 import { taskId } from '../../../../../src/model/ids.ts';
-import type { TaskRequest } from '../../../../../src/protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../../../../src/protocol/schemas/task-requests.ts';
 import t from '../../../../support/exact-tap.ts';
 import { running, succeeded, VirtualCluster } from '../../../../support/manager/virtual-cluster.ts';
 

@@ -9,7 +9,7 @@ import { computeWorkflowAlerts } from '../../../../../src/manager/alerts/workflo
 import { EVERYTHING } from '../../../../../src/model/access/scope.ts';
 import { taskId } from '../../../../../src/model/ids.ts';
 import type { QueueOptions } from '../../../../../src/protocol/schemas/queues.ts';
-import type { TaskRequest } from '../../../../../src/protocol/schemas/tasks.ts';
+import type { TaskRequest } from '../../../../../src/protocol/schemas/task-requests.ts';
 import t from '../../../../support/exact-tap.ts';
 import { succeeded, VirtualCluster } from '../../../../support/manager/virtual-cluster.ts';
 import { slow } from '../../../../support/slow.ts';

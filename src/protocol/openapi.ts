@@ -3,8 +3,9 @@
 import type { TSchema } from 'typebox';
 import { INTERNAL, PREVIEW, PREVIEW_NOTICE } from '../model/stability.ts';
 import * as backups from './backups/store-schemas.ts';
+import type { Contract } from './contracts/common.ts';
 import { problem } from './errors.ts';
-import { type BodyOf, type Contract, contracts, type ResponseOf } from './http.ts';
+import { type BodyOf, contracts, type ResponseOf } from './http.ts';
 import { CALL_HEADER, CALL_PATTERN, TERM_HEADER, takesStamp } from './late-write-headers.ts';
 import type { Route } from './routes/route.ts';
 import { isPreviewRoute, RESOURCES, type RouteName, routes } from './routes.ts';

@@ -1,5 +1,6 @@
 import type { TSchema } from 'typebox';
-import { type Contract, contracts } from '../../src/protocol/http.ts';
+import type { Contract } from '../../src/protocol/contracts/common.ts';
+import { contracts } from '../../src/protocol/http.ts';
 import type { Route } from '../../src/protocol/routes/route.ts';
 import { routes } from '../../src/protocol/routes.ts';
 import type { Random } from '../../src/shared/random.ts';

@@ -1,6 +1,7 @@
 import type { TSchema } from 'typebox';
 import { Compile } from 'typebox/compile';
-import { type Contract, contracts } from '../../../src/protocol/http.ts';
+import type { Contract } from '../../../src/protocol/contracts/common.ts';
+import { contracts } from '../../../src/protocol/http.ts';
 import type { RouteName } from '../../../src/protocol/routes.ts';
 
 interface Check {

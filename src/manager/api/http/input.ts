@@ -1,6 +1,7 @@
 import { type TSchema, Type } from 'typebox';
+import type { Contract } from '../../../protocol/contracts/common.ts';
 import { fieldError } from '../../../protocol/errors.ts';
-import { type Contract, contracts, type RequestInput } from '../../../protocol/http.ts';
+import { contracts, type RequestInput } from '../../../protocol/http.ts';
 import { type RouteName, routes } from '../../../protocol/routes.ts';
 import { compilePruner, compileValidator } from './validate.ts';
 

@@ -6,7 +6,8 @@
 import { MAX_JSON_DEPTH } from '../model/task.ts';
 import { stringifyJson } from '../model/util/json-numbers.ts';
 import { compactJson, listItemTexts, readFieldText } from '../model/util/json-text.ts';
-import { inputOf, nestsDeeper } from './payload.ts';
+import { nestsDeeper } from './payload.ts';
+import { inputOf } from './payload-queries.ts';
 
 /** The parts of a request that lead to inputs. The request has not been validated yet. */
 interface Request {

@@ -5,8 +5,7 @@
  *
  * A payload has one of two forms. A short JSON text is *inline*, and stays a string. Longer JSON
  * and bytes become an EncodedPayload, which has the base64 of the (perhaps compressed) data, its
- * length and its hash. A *holder* is an object in a response that has a payload: either a
- * result, or a task's `run`, which names the handler and its input.
+ * length and its hash.
  */
 
 import { isUtf8 } from 'node:buffer';
@@ -15,13 +14,10 @@ import { MAX_JSON_DEPTH } from '../model/task.ts';
 import {
   type Compression,
   type EncodedPayload,
-  hasEncoding,
   MAX_INLINE_CHARS,
   MAX_PAYLOAD_LENGTH,
   type SerializedValue,
 } from '../model/tasks/payload.ts';
-import { compressedBytes } from '../model/tasks/payload-size.ts';
-import { foldCase } from '../model/text/fold-case.ts';
 import { shareAcrossCopies } from '../model/util/instanceof.ts';
 import {
   type NumberParser,
@@ -31,9 +27,7 @@ import {
   stringifyJson,
   stringifyPayload,
   toBigInt,
-  toRawNumber,
 } from '../model/util/json-numbers.ts';
-import { compactJson } from '../model/util/json-text.ts';
 import { isPlainJson } from '../model/util/plain-json.ts';
 import { COMPRESSION_NAMES, compress, decompress } from './compression.ts';
 
@@ -46,7 +40,7 @@ export class InvalidPayloadError extends Error {
 }
 shareAcrossCopies(InvalidPayloadError, 'InvalidPayloadError');
 
-const hash = (bytes: Uint8Array): string =>
+export const hash = (bytes: Uint8Array): string =>
   process.getBuiltinModule('node:crypto').hash('sha256', bytes, 'base64');
 
 /** PERF: zstd takes longer to set up, which makes Brotli the cheaper one for less than this. */
@@ -93,21 +87,6 @@ export const acceptValue = (
   plain?: unknown,
 ): SerializedValue =>
   typeof payload === 'object' ? payload : encodeText(payload ?? stringifyJson(plain ?? null));
-
-/**
- * Returns an id that is equal for all forms of the same text or bytes. Trusts the declared hash.
- */
-export const identify = (payload: SerializedValue): string =>
-  typeof payload === 'string'
-    ? `json ${hash(Buffer.from(payload))}`
-    : `${payload.type} ${payload.sha256}`;
-
-/**
- * The size that `--max-task-bytes` limits. A compressed payload counts with its declared plain
- * length, because that is how much memory a reader will need.
- */
-export const limitedBytes = (payload: SerializedValue): number =>
-  Math.max(compressedBytes(payload), typeof payload === 'string' ? 0 : payload.length);
 
 interface EncodeOptions {
   readonly hasTypedArray?: boolean;
@@ -197,14 +176,14 @@ export const decodeText: Decoder = (payload) => {
   return new RawJson(text.replace(/[\r\n]/g, ' '));
 };
 
-function toText(payload: SerializedValue): string {
+export function toText(payload: SerializedValue): string {
   if (typeof payload === 'string') return payload;
   const plain = expand(payload);
   if (!isUtf8(plain)) throw new InvalidPayloadError(NOT_JSON);
   return plain.toString();
 }
 
-function parseText(text: string, parseNumber: NumberParser): unknown {
+export function parseText(text: string, parseNumber: NumberParser): unknown {
   try {
     return parsePayload(text, parseNumber, requireFinite);
   } catch (error) {
@@ -213,7 +192,7 @@ function parseText(text: string, parseNumber: NumberParser): unknown {
   }
 }
 
-function checkDepth(value: unknown): void {
+export function checkDepth(value: unknown): void {
   if (nestsDeeper(value, MAX_JSON_DEPTH))
     throw new InvalidPayloadError(`it nests deeper than ${MAX_JSON_DEPTH} levels`);
 }
@@ -224,7 +203,7 @@ function requireFinite(number: string): void {
 }
 
 /** Returns null for an invalid payload. */
-function nullIfInvalid<Value>(read: () => Value): Value | null {
+export function nullIfInvalid<Value>(read: () => Value): Value | null {
   try {
     return read();
   } catch (error) {
@@ -232,23 +211,6 @@ function nullIfInvalid<Value>(read: () => Value): Value | null {
     throw error;
   }
 }
-
-/** Whether the plain bytes contain the text. An invalid payload contains nothing. */
-export function payloadContains(
-  payload: EncodedPayload,
-  text: string,
-  ignoreCase = false,
-): boolean {
-  const bytes = nullIfInvalid(() => expand(payload));
-  if (bytes === null) return false;
-  if (ignoreCase) return foldCase(bytes.toString()).includes(foldCase(text));
-  // Node.js 26.1 aborts if it searches for a string with half of a surrogate pair (26.15 does not).
-  return bytes.includes(Buffer.from(text));
-}
-
-/** The input of a run, or null if its payload is invalid. */
-export const inputOf = ({ input = null, payload }: Holder): unknown =>
-  payload === undefined ? input : nullIfInvalid(() => decodeValue(payload));
 
 /** Whether `value`, which must be parsed JSON, is nested more than `levels` deep. */
 export function nestsDeeper(value: unknown, levels: number): boolean {
@@ -258,109 +220,4 @@ export function nestsDeeper(value: unknown, levels: number): boolean {
     if (nestsDeeper(part, levels - 1)) return true;
   }
   return false;
-}
-
-/** A handler's run, which has a `type` and an `input`, or a result, which has a `value`. */
-interface Holder {
-  readonly type?: string;
-  input?: unknown;
-  value?: unknown;
-  payload?: SerializedValue;
-  payloadError?: string;
-}
-
-/** The fields of responses that lead to runs and results. None leads into the data of users. */
-const PATH_FIELDS = [
-  'run',
-  'result',
-  'results',
-  'checkpoints',
-  'stream',
-  'task',
-  'tasks',
-  'schedules',
-  'assignments',
-  'start',
-];
-
-/** The runs and results with a payload in a response, or in a part of one. */
-export function findHolders(part: unknown, found: Holder[] = []): Holder[] {
-  if (typeof part !== 'object' || part === null) return found;
-  if (Array.isArray(part)) {
-    for (const item of part) findHolders(item, found);
-  } else if ((part as Holder).payload !== undefined) {
-    found.push(part);
-  } else {
-    for (const name of PATH_FIELDS) findHolders(part[name as keyof object], found);
-  }
-  return found;
-}
-
-export const findZstdHolders = (response: unknown): (Holder & { payload: EncodedPayload })[] =>
-  findHolders(response).filter((holder): holder is Holder & { payload: EncodedPayload } =>
-    hasEncoding(holder.payload, 'zstd'),
-  );
-
-/**
- * Calls `decode` for each payload. An invalid payload stays, and its holder gets `payloadError`.
- */
-function decodeAll(
-  response: unknown,
-  decode: (holder: Holder, payload: SerializedValue, field: 'input' | 'value') => void,
-  onInvalid?: (holder: Holder, field: 'input' | 'value') => void,
-): void {
-  for (const holder of findHolders(response)) {
-    const field = holder.type === undefined ? 'value' : 'input';
-    try {
-      decode(holder, holder.payload as SerializedValue, field);
-    } catch (error) {
-      if (!(error instanceof InvalidPayloadError)) throw error;
-      holder.payloadError = `the ${field} cannot be read: ${error.message}`;
-      onInvalid?.(holder, field);
-    }
-  }
-}
-
-/**
- * Replaces the payloads of a response with their values, for applications. An invalid payload
- * throws InvalidPayloadError only when its field is read, so the other tasks in the response remain
- * usable.
- */
-export function decodeToValues(response: unknown, decode: Decoder = decodeValue): void {
-  decodeAll(
-    response,
-    (holder, payload, field) => {
-      holder[field] = decode(payload);
-      delete holder.payload;
-    },
-    (holder, field) =>
-      Object.defineProperty(holder, field, {
-        enumerable: false,
-        get: () => {
-          throw new InvalidPayloadError(holder.payloadError);
-        },
-      }),
-  );
-}
-
-/**
- * Like `decodeToValues`, for readers of JSON. Bytes remain a payload, without compression. With
- * `keepsText`, a value becomes a RawJson if JavaScript would reorder its keys or rewrite its floats.
- */
-export function decodeToJson(response: unknown, { keepsText = false } = {}): void {
-  decodeAll(response, (holder, payload, field) => {
-    if (isBytes(payload)) {
-      const data = expand(payload).toString('base64');
-      holder.payload = { ...payload, encoding: 'identity', data };
-      return;
-    }
-
-    const text = toText(payload);
-    const value = parseText(text, toRawNumber);
-    checkDepth(value);
-    // PERF: a single RawJson makes the whole response slower to write.
-    const needsText = keepsText && stringifyJson(value) !== text;
-    holder[field] = needsText ? new RawJson(compactJson(text)) : value;
-    delete holder.payload;
-  });
 }

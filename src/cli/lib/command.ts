@@ -25,7 +25,7 @@ import { createHttpTransport } from '../../client/transport/http-call.ts';
 import { QuorateError } from '../../protocol/errors.ts';
 import { parseToken } from '../../protocol/token.ts';
 import { systemClock } from '../../shared/clock.ts';
-import { decodeToJson } from '../../shared/payload.ts';
+import { decodeToJson } from '../../shared/payload-holders.ts';
 import {
   type Context,
   currentContext,

@@ -12,7 +12,7 @@ import type {
   WatchOptions,
 } from '../../protocol/transport.ts';
 import type { Clock } from '../../shared/clock.ts';
-import { decodeToValues } from '../../shared/payload.ts';
+import { decodeToValues } from '../../shared/payload-holders.ts';
 import { encodeRequest } from './request.ts';
 import { unreachable } from './response.ts';
 

@@ -32,7 +32,8 @@ import type {
 import { type Clock, systemClock } from '../../shared/clock.ts';
 import { hostNames } from '../../shared/host-names.ts';
 import { endWithLocalToken } from '../../shared/local-tokens.ts';
-import { decodeToValues, decodeValue } from '../../shared/payload.ts';
+import { decodeValue } from '../../shared/payload.ts';
+import { decodeToValues } from '../../shared/payload-holders.ts';
 import { parseDurationOption } from '../duration.ts';
 import { LineQueue } from './line-queue.ts';
 import { ConnectionPool, type PoolOptions, type Redirect, type Trust } from './pool.ts';

@@ -1,4 +1,5 @@
-import { findZstdHolders, toBrotli } from '../../shared/payload.ts';
+import { toBrotli } from '../../shared/payload.ts';
+import { findZstdHolders } from '../../shared/payload-holders.ts';
 import type { WorkClass, WorkQueue } from '../overload/work-queue.ts';
 
 /**

@@ -4,7 +4,7 @@
  * declares their expanded size.
  */
 import type { SerializedValue } from '../../model/tasks/payload.ts';
-import { decodeToJson, findHolders } from '../../shared/payload.ts';
+import { decodeToJson, findHolders } from '../../shared/payload-holders.ts';
 import { countCharacters, measureJson } from './json-size.ts';
 
 /**

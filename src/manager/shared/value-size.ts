@@ -1,6 +1,7 @@
 import { MAX_JSON_DEPTH } from '../../model/task.ts';
 import type { SerializedValue } from '../../model/tasks/payload.ts';
-import { acceptValue, limitedBytes } from '../../shared/payload.ts';
+import { acceptValue } from '../../shared/payload.ts';
+import { limitedBytes } from '../../shared/payload-queries.ts';
 import { countCharacters, measureJson } from './json-size.ts';
 
 export type MeasuredValue =

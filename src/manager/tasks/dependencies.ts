@@ -37,7 +37,8 @@ import {
 import { countCombinations, toVariableText } from '../../model/workflow-parameters.ts';
 import type { FieldPath, FieldProblem } from '../../protocol/errors.ts';
 import type { TaskRequest } from '../../protocol/schemas/task-requests.ts';
-import { acceptValue, identify } from '../../shared/payload.ts';
+import { acceptValue } from '../../shared/payload.ts';
+import { identify } from '../../shared/payload-queries.ts';
 import type { Replica } from '../replica/replica.ts';
 import type { Caller } from '../shared/roles.ts';
 

@@ -8,7 +8,7 @@ import { RESULTS_TOO_LARGE } from '../../model/steps/undo.ts';
 import { stringifyJson } from '../../model/util/json-numbers.ts';
 import type { Assignment } from '../../protocol/schemas/workers.ts';
 import type { ResultsPage } from '../../protocol/schemas/workflows.ts';
-import { limitedBytes } from '../../shared/payload.ts';
+import { limitedBytes } from '../../shared/payload-queries.ts';
 import { readProperty } from './describe-thrown.ts';
 import { codedError } from './errors.ts';
 import type { ResultReader } from './executor.ts';

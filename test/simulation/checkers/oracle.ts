@@ -31,7 +31,8 @@ import {
 import { isTaskEvent } from '../../../src/model/tasks/kind.ts';
 import { type PayloadReader, readValue } from '../../../src/model/tasks/payload.ts';
 import { createTask, withOptions } from '../../../src/model/tasks/spec.ts';
-import { decodeToJson, decodeValue, expand } from '../../../src/shared/payload.ts';
+import { decodeValue, expand } from '../../../src/shared/payload.ts';
+import { decodeToJson } from '../../../src/shared/payload-holders.ts';
 import { liveRecords } from '../../support/cluster/live-records.ts';
 import { checkInvariants, checkPayloads } from '../../support/invariants/state.ts';
 import { SimFailure } from '../../support/simulated/failure.ts';

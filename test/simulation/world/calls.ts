@@ -21,7 +21,7 @@ import type {
   WatchOptions,
 } from '../../../src/protocol/transport.ts';
 import type { Timer } from '../../../src/shared/clock.ts';
-import { decodeToJson } from '../../../src/shared/payload.ts';
+import { decodeToJson } from '../../../src/shared/payload-holders.ts';
 import { SimFailure } from '../../support/simulated/failure.ts';
 import type { Process } from '../../support/simulated/scheduler.ts';
 import { requestViolation, responseViolation } from '../../support/simulated/validation.ts';

@@ -19,7 +19,7 @@ import type {
 } from '../../../src/protocol/schemas/workers.ts';
 import type { RequestResult, Transport } from '../../../src/protocol/transport.ts';
 import type { Clock } from '../../../src/shared/clock.ts';
-import { decodeToValues } from '../../../src/shared/payload.ts';
+import { decodeToValues } from '../../../src/shared/payload-holders.ts';
 
 /** The fake rejects a whole batch if one of its tasks has this priority. */
 export const INVALID_PRIORITY = 9999;

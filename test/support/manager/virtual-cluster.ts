@@ -38,7 +38,7 @@ import type { AssignmentUpdate, RegisterResponse } from '../../../src/protocol/s
 import type { Transport } from '../../../src/protocol/transport.ts';
 import type { WorkerHeartbeat } from '../../../src/protocol/worker-messages.ts';
 import type { Logger } from '../../../src/shared/logger.ts';
-import { decodeToJson } from '../../../src/shared/payload.ts';
+import { decodeToJson } from '../../../src/shared/payload-holders.ts';
 import type { SnapshotReader } from '../../../storage/storage.ts';
 import { createMemoryStore } from '../backups/memory-store.ts';
 import { checkInvariants } from '../invariants/state.ts';

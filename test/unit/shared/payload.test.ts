@@ -2,14 +2,8 @@
 import { hash, randomBytes } from 'node:crypto';
 import { zstdCompressSync } from 'node:zlib';
 import type { EncodedPayload } from '../../../src/model/tasks/payload.ts';
-import {
-  decodeValue,
-  encodeValue,
-  expand,
-  identify,
-  payloadContains,
-  toBrotli,
-} from '../../../src/shared/payload.ts';
+import { decodeValue, encodeValue, expand, toBrotli } from '../../../src/shared/payload.ts';
+import { identify, payloadContains } from '../../../src/shared/payload-queries.ts';
 import t from '../../support/exact-tap.ts';
 
 const LARGE = { id: 2n ** 64n, rows: Array.from({ length: 500 }, (_, n) => `row ${n} é`) };

@@ -6,7 +6,7 @@ import { PAYLOADS_HEADER, routes, ZSTD_HEADER } from '../../../protocol/routes.t
 import type { Clock } from '../../../shared/clock.ts';
 import { encodeFrame } from '../../../shared/log-frames.ts';
 import type { Logger } from '../../../shared/logger.ts';
-import { decodeToJson, findHolders, findZstdHolders } from '../../../shared/payload.ts';
+import { decodeToJson, findHolders, findZstdHolders } from '../../../shared/payload-holders.ts';
 import type { WorkClass, WorkQueue } from '../../overload/work-queue.ts';
 import { LimitedLog } from '../../shared/log-limit.ts';
 import { replaceZstd } from '../replace-zstd.ts';

@@ -17,7 +17,8 @@ import type { TaskView } from '../../../../src/protocol/schemas/tasks.ts';
 import type { UnaryTransport } from '../../../../src/protocol/transport.ts';
 import { sleep } from '../../../../src/shared/clock.ts';
 import { silentLogger } from '../../../../src/shared/logger.ts';
-import { decodeToValues, encodeValue } from '../../../../src/shared/payload.ts';
+import { encodeValue } from '../../../../src/shared/payload.ts';
+import { decodeToValues } from '../../../../src/shared/payload-holders.ts';
 import t from '../../../support/exact-tap.ts';
 import {
   succeeded,

@@ -19,7 +19,8 @@ import {
   summarizeError,
 } from '../../../../model/tasks/error-text.ts';
 import { getCause } from '../../../../model/workflow.ts';
-import { inputOf, isBytes } from '../../../../shared/payload.ts';
+import { isBytes } from '../../../../shared/payload.ts';
+import { inputOf } from '../../../../shared/payload-queries.ts';
 import { findStatus, normalizeMessage } from './message.ts';
 import { diagnose, type Frame, findUserFrame, getLastLines } from './program-output.ts';
 

@@ -49,7 +49,7 @@ import {
 import type { Payload, PayloadReader } from '../../../../model/tasks/payload.ts';
 import type { ClusterTime } from '../../../../model/time.ts';
 import type { Clock } from '../../../../shared/clock.ts';
-import { payloadContains } from '../../../../shared/payload.ts';
+import { payloadContains } from '../../../../shared/payload-queries.ts';
 import type { Replica } from '../../../replica/replica.ts';
 import { MAX_PAGE_BYTES, measureView } from '../../../shared/page-size.ts';
 import { getFingerprint, isRootFailure, withRetryCause } from '../failures/fingerprint.ts';

@@ -1,7 +1,8 @@
 import { NO_INPUT, type Task } from '../../../../model/task.ts';
 import { readValue } from '../../../../model/tasks/payload.ts';
 import { stringifyJson } from '../../../../model/util/json-numbers.ts';
-import { inputOf, isBytes } from '../../../../shared/payload.ts';
+import { isBytes } from '../../../../shared/payload.ts';
+import { inputOf } from '../../../../shared/payload-queries.ts';
 import type { Replica } from '../../../replica/replica.ts';
 
 const MAX_CHARS = 200;

@@ -2,7 +2,7 @@ import type { Handlers } from '../../../../protocol/handlers.ts';
 import type { Assignment } from '../../../../protocol/schemas/workers.ts';
 import type { Clock } from '../../../../shared/clock.ts';
 import type { Logger } from '../../../../shared/logger.ts';
-import { decodeToValues } from '../../../../shared/payload.ts';
+import { decodeToValues } from '../../../../shared/payload-holders.ts';
 import { readProperty } from '../../describe-thrown.ts';
 import { codedError } from '../../errors.ts';
 import type { OutputStream } from '../../exec/launcher.ts';

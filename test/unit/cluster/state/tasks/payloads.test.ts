@@ -23,7 +23,8 @@ import type { Command } from '../../../../../src/model/command.ts';
 import { epoch, nodeId, scheduleId, session, taskId } from '../../../../../src/model/ids.ts';
 import { NO_RESULT } from '../../../../../src/model/task.ts';
 import type { EncodedPayload } from '../../../../../src/model/tasks/payload.ts';
-import { decodeToValues, encodeValue } from '../../../../../src/shared/payload.ts';
+import { encodeValue } from '../../../../../src/shared/payload.ts';
+import { decodeToValues } from '../../../../../src/shared/payload-holders.ts';
 import { BLANK_SPEC, Cluster, handler, submit } from '../../../../support/cluster/replicas.ts';
 import t from '../../../../support/exact-tap.ts';
 

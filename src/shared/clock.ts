@@ -58,7 +58,7 @@ export const systemClock: Clock = {
   },
   soonWatched: (call) => {
     // Node.js links its immediates through a private field. The public ways to notice an immediate
-    // are too costly (worker/executors/handler/steps/replay-pace.ts). Deno only imitates that list.
+    // are too costly (worker/steps/replay-pace.ts). Deno only imitates that list.
     // A polyfill may return a handle without that field, or no handle.
     const immediate = setImmediate(call) as unknown as { readonly _idleNext?: unknown } | undefined;
     return () => immediate?._idleNext === null && !('Deno' in globalThis);

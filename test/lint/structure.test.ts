@@ -130,6 +130,7 @@ const LAYERS: Record<string, readonly string[]> = {
     'shared',
     'connection',
     'resources',
+    'steps',
     'executors',
     'volumes',
     'services',
@@ -154,6 +155,25 @@ const LAYERS: Record<string, readonly string[]> = {
     'api',
     'bootstrap',
     'metrics',
+  ],
+};
+/** What describes an outcome or an error, without running anything. */
+const OUTCOME_FILES = ['describe-thrown.ts', 'errors.ts', 'executor.ts', 'secret-mask.ts'];
+/**
+ * The only files of the worker that durable steps may import, besides their own. The innermost
+ * folder counts. Steps reach the running attempt only through `StepsHost`, and the rules for values
+ * know nothing of a replay. The paths are relative to src/worker/executors.
+ */
+const STEP_IMPORTS: Record<string, readonly string[]> = {
+  'src/worker/steps/values/': OUTCOME_FILES,
+  'src/worker/steps/': [
+    ...OUTCOME_FILES,
+    'result-budget.ts',
+    'results.ts',
+    'value-rule.ts',
+    'handler/abort.ts',
+    'handler/current-attempt.ts',
+    'handler/wrappers.ts',
   ],
 };
 const PURE = ['raft', 'src/cluster', 'src/model', 'src/scheduler', 'src/protocol'];
@@ -305,6 +325,8 @@ t.test('inside a folder, a layer imports only lower layers', async (t) => {
         broken.push(
           `${source.path}: its folder is missing from LAYERS in test/lint/structure.test.ts; add it there`,
         );
+      // STEP_IMPORTS has a stricter rule, with exceptions.
+      if (source.path.startsWith('src/worker/steps/')) continue;
       for (const { from } of source.imports) {
         const file = resolveImport(source, from);
         if (file?.startsWith(`${folder}/`) && layerOf(file) > layerOf(source.path))
@@ -312,6 +334,23 @@ t.test('inside a folder, a layer imports only lower layers', async (t) => {
             `${source.path} imports ${file}, from a higher layer: the order is ${layers.join(', ')}, then the files of ${folder} itself`,
           );
       }
+    }
+  }
+  t.same(broken, []);
+});
+
+t.test('durable steps import only the listed files of the worker', async (t) => {
+  const broken: string[] = [];
+  for (const source of sources) {
+    const rule = Object.entries(STEP_IMPORTS).find(([folder]) => source.path.startsWith(folder));
+    if (rule === undefined) continue;
+
+    const [folder, allowed] = rule;
+    for (const { from } of source.imports) {
+      const file = resolveImport(source, from);
+      if (!file?.startsWith('src/worker/') || file.startsWith(folder)) continue;
+      if (!allowed.includes(relative('src/worker/executors', file)))
+        broken.push(`${source.path} imports ${file}, which STEP_IMPORTS does not list`);
     }
   }
   t.same(broken, []);

@@ -103,7 +103,7 @@ export const listParts: ListParts = (size) => [
         what: 'Each random saga is either completed or undone, or says that it is neither.',
         guards: [
           ...REPLICATION,
-          'src/worker/executors/handler/steps',
+          'src/worker/steps',
           'test/simulation/steps/sagas.ts',
           'test/simulation/steps/saga-effects.ts',
         ],

@@ -14,8 +14,8 @@ import {
   omitStacks,
 } from '../../model/tasks/error-text.ts';
 import { parseStack } from '../../shared/v8-stack.ts';
+import { getLostClass } from '../steps/values/lost-error-fields.ts';
 import { safeString } from './executor.ts';
-import { getLostClass } from './handler/steps/lost-error-fields.ts';
 
 /** How many errors are reported: the thrown one and its causes. */
 export const MAX_CHAIN_LENGTH = 5;

@@ -1,13 +1,13 @@
 /*
  * A value arrives as it was sent, or its call fails (docs/decisions/code.md#the-sdk). A task that
  * began its steps or checkpoints under 0.13.0 keeps the conversions of that release to its end,
- * because its replay must see what its first run saw (handler/loose-values.ts).
+ * because its replay must see what its first run saw (steps/values/loose-values.ts).
  */
 
 import { hasTaskRule } from '../../model/steps/task-rules.ts';
 import type { Assignment } from '../../protocol/schemas/workers.ts';
 import { type Decoder, decodeText, decodeValue } from '../../shared/payload.ts';
-import { decodeLoosely } from './handler/loose-values.ts';
+import { decodeLoosely } from '../steps/values/loose-values.ts';
 
 export const hasExactValues = (assignment: Assignment): boolean =>
   hasTaskRule(assignment, 'exactValues');

@@ -24,7 +24,7 @@ export const listParts: ListParts = (size) => [
         name: 'payment-outage',
         what: 'In a week of examples/bookshop the payment API is down for five minutes, and `quorate status` names the failing queue.',
         guards: [
-          'src/worker/executors/handler/steps',
+          'src/worker/steps',
           'src/manager/alerts',
           'test/chaos/application-faults',
           'test/support/bookshop',

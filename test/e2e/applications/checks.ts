@@ -33,6 +33,7 @@ export const listParts: ListParts = () => [
           'src/worker/executors/handler',
           'src/worker/executors/secret-mask.ts',
           'src/worker/service-secrets.ts',
+          'src/worker/steps',
           'src/worker/tasks',
         ],
         command: runTests(['e2e/applications/broken-workers.long']),

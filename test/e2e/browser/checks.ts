@@ -69,7 +69,7 @@ export const listParts: ListParts = () => [
       'src/client/stream.ts',
       'src/cli/lib/tasks/print-stream.ts',
       'src/dashboard/views/tasks/stream.tsx',
-      'src/worker/executors/handler/steps',
+      'src/worker/steps',
     ],
     command: runTests(['e2e/browser/ai-agent.long']),
     tools: ['chromium'],

@@ -38,8 +38,8 @@ export const SUBJECTS: readonly Subject[] = [
       'src/cluster/commands/steps/abandoned-children.ts',
       'src/cluster/commands/steps/manual-retry.ts',
       'src/cluster/commands/steps/undo.ts',
-      'src/worker/executors/handler/steps/undos.ts',
-      'src/worker/executors/handler/steps/failed-children.ts',
+      'src/worker/steps/undos.ts',
+      'src/worker/steps/failed-children.ts',
     ],
     tests: [
       /saga|steps\/(undo|failed-children)/,
@@ -60,8 +60,8 @@ export const SUBJECTS: readonly Subject[] = [
       'src/cluster/commands/steps/rate-limits.ts',
       'src/manager/api/handlers/run-again/retry-by-filter.ts',
       'src/manager/api/handlers/run-again/check.ts',
-      'src/worker/executors/handler/steps/backoffs.ts',
-      'src/worker/executors/handler/steps/retries.ts',
+      'src/worker/steps/backoffs.ts',
+      'src/worker/steps/retries.ts',
     ],
     tests: [
       /(unit|integration)\/.*(retry|retries|run-again|saga|failed-children)/,

@@ -2,7 +2,7 @@ import { type Mutant, mutant, unit } from '../mutant.ts';
 
 const REFERENCE = unit('a handler equals its plain function, with two faults');
 const WIDE_REFERENCE = unit('a handler equals its plain function, with at-most-once steps');
-const WORKER = 'src/worker/executors/handler/steps';
+const WORKER = 'src/worker/steps';
 const HISTORY = 'src/cluster/commands/steps';
 
 /** Bugs that repeat a step, change what a handler sees, or leave a task suspended. */

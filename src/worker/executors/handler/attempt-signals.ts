@@ -1,8 +1,9 @@
 /* The abort signals of an attempt. PERF: most handlers use none, so each is created on first use. */
+
+import type { Steps } from '../../steps/steps.ts';
 import type { StoppedError } from '../errors.ts';
 import { abortAndWatch, peekReason, unwatch } from './abort.ts';
 import { type CodeOwner, runAs } from './current-attempt.ts';
-import type { Steps } from './steps/steps.ts';
 import type { Stopping } from './stopping.ts';
 
 type Owner = CodeOwner & { readonly steps: Steps | null };

@@ -29,6 +29,20 @@ import type { Logger } from '../../../shared/logger.ts';
 import type { Decoder } from '../../../shared/payload.ts';
 import type { AttemptResources } from '../../resources/attempt-resources.ts';
 import { countHandler } from '../../shared/native-hang-limit.ts';
+import { describeEnd, type HandlerEnd, type RunEnd, type StepsHost } from '../../steps/calls.ts';
+import { isChild, withDetails } from '../../steps/failed-children.ts';
+import { loadHistory, NO_HISTORY, type StoredHistory } from '../../steps/history.ts';
+import { followsBackoff } from '../../steps/limiter-waits.ts';
+import {
+  captureInput,
+  type ParsedInput,
+  type ResumedInput,
+  resumeInput,
+} from '../../steps/parsed-input.ts';
+import { Pacer } from '../../steps/replay-pace.ts';
+import { Steps } from '../../steps/steps.ts';
+import { isSuspension } from '../../steps/unsettled-calls.ts';
+import { isThenable } from '../../steps/values/json-loss.ts';
 import { describeThrown } from '../describe-thrown.ts';
 import { errorToOutcome, StoppedError, SuspendedError, schemaErrors } from '../errors.ts';
 import {
@@ -50,25 +64,11 @@ import { joinBatch } from './batches/join.ts';
 import { createContext } from './context.ts';
 import { type CodeOwner, runAs } from './current-attempt.ts';
 import { takeOverRun, tryKeepRun } from './hand-over.ts';
-import { isThenable } from './json-loss.ts';
 import type { KeptRuns } from './kept-runs.ts';
 import { reportProgress } from './progress.ts';
 import { valueToOutcome } from './returned-value.ts';
 import { type AttemptOfRun, HandlerRun } from './run.ts';
 import { StepOwner } from './step-owner.ts';
-import { describeEnd, type HandlerEnd, type RunEnd, type StepsHost } from './steps/calls.ts';
-import { isChild, withDetails } from './steps/failed-children.ts';
-import { loadHistory, NO_HISTORY, type StoredHistory } from './steps/history.ts';
-import { followsBackoff } from './steps/limiter-waits.ts';
-import {
-  captureInput,
-  type ParsedInput,
-  type ResumedInput,
-  resumeInput,
-} from './steps/parsed-input.ts';
-import { Pacer } from './steps/replay-pace.ts';
-import { Steps } from './steps/steps.ts';
-import { isSuspension } from './steps/unsettled-calls.ts';
 import { type StoppableAttempt, Stopping } from './stopping.ts';
 
 /** A handler that has been wrapped in its middleware and in the check of its input. */

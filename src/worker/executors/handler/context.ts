@@ -4,13 +4,13 @@ import { NO_HEADERS } from '../../../model/task.ts';
 import { must } from '../../../model/util/invariant.ts';
 import type { HandlerContext } from '../../../protocol/handlers.ts';
 import { listVolumePaths } from '../../resources/attempt-resources.ts';
+import type { Steps } from '../../steps/steps.ts';
 import { type ResultReader, safeString } from '../executor.ts';
 import { collectResults, requireKept, streamResults } from '../results.ts';
 import { hasExactValues } from '../value-rule.ts';
 import { ATTEMPT } from './current-attempt.ts';
 import { DROPS_RESULT, NEXT_SETTLED, ON_SUSPENDED, type Suspendable } from './middleware.ts';
 import type { HandlerRun } from './run.ts';
-import type { Steps } from './steps/steps.ts';
 
 export interface OfRun {
   [ATTEMPT]: HandlerRun;

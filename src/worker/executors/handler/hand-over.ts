@@ -3,11 +3,12 @@
  * it, because a step may have stored one. They are aborted only if somebody uses them during the
  * wait, and the run is then never continued.
  */
+
+import type { Steps } from '../../steps/steps.ts';
 import { StoppedError, SuspendedError } from '../errors.ts';
 import { isObserved, unwatch, watchUse } from './abort.ts';
 import type { KeptRuns } from './kept-runs.ts';
 import type { AttemptOfRun, HandlerRun } from './run.ts';
-import type { Steps } from './steps/steps.ts';
 
 /** Returns false if the run cannot be kept. `message` describes the suspension. */
 export function tryKeepRun(

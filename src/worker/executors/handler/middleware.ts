@@ -6,8 +6,8 @@ import type {
   Handlers,
   OutputOf,
 } from '../../../protocol/handlers.ts';
+import { isIterator } from '../../steps/values/json-loss.ts';
 import { checkHandlers } from './describe.ts';
-import { isIterator } from './json-loss.ts';
 import { markAsWrapper } from './wrappers.ts';
 
 /** The handler's result. To the compiler, it also says what a middleware added to the context. */

@@ -12,12 +12,17 @@ import {
 } from '../../../client/tasks/check-input.ts';
 import { MAX_JSON_DEPTH } from '../../../model/task.ts';
 import { getTag, hasToJson, isInstance } from '../../../model/util/class-members.ts';
+import {
+  describeLostPart,
+  isCollection,
+  isThenable,
+  toLossError,
+} from '../../steps/values/json-loss.ts';
+import { instances } from '../../steps/values/restored-values.ts';
+import { toErrorJson } from '../../steps/values/stored-errors.ts';
 import { isError, readProperty } from '../describe-thrown.ts';
 import { DateRuns, isTimestamp } from '../result-dates.ts';
 import type { SecretMask } from '../secret-mask.ts';
-import { describeLostPart, isCollection, isThenable, toLossError } from './json-loss.ts';
-import { instances } from './steps/restored-values.ts';
-import { toErrorJson } from './steps/stored-errors.ts';
 
 type Fields = Record<string, unknown>;
 

@@ -7,6 +7,7 @@ import { compressedBytes } from '../../../model/tasks/payload-size.ts';
 import type { Assignment } from '../../../protocol/schemas/workers.ts';
 import { encodeValue, isBytes, nestsDeeper } from '../../../shared/payload.ts';
 import type { AttemptResources } from '../../resources/attempt-resources.ts';
+import { encodeLoosely } from '../../steps/values/loose-values.ts';
 import {
   codedFailure,
   createOutcome,
@@ -16,7 +17,6 @@ import {
 } from '../executor.ts';
 import { SecretMask } from '../secret-mask.ts';
 import { hasExactValues } from '../value-rule.ts';
-import { encodeLoosely } from './loose-values.ts';
 import { toResultJson } from './result-json.ts';
 
 export function valueToOutcome(

@@ -13,13 +13,13 @@ import type { AnySchema, HandlerContext } from '../../../protocol/handlers.ts';
 import type { Assignment } from '../../../protocol/schemas/workers.ts';
 import type { Decoder } from '../../../shared/payload.ts';
 import type { AttemptResources } from '../../resources/attempt-resources.ts';
+import { forever, type HandlerEnd } from '../../steps/calls.ts';
+import type { Steps } from '../../steps/steps.ts';
 import type { ExecutorHooks } from '../executor.ts';
 import type { AttemptSignals } from './attempt-signals.ts';
 import type { BatchSettings } from './batches/batched.ts';
 import type { CodeOwner } from './current-attempt.ts';
 import type { RunFollower } from './middleware.ts';
-import { forever, type HandlerEnd } from './steps/calls.ts';
-import type { Steps } from './steps/steps.ts';
 
 /** What a run and its context need of the current attempt (attempt.ts). */
 export interface AttemptOfRun extends CodeOwner {

@@ -1,6 +1,6 @@
+import { isSuspension } from '../../steps/unsettled-calls.ts';
 import type { CodeOwner } from './current-attempt.ts';
 import type { HandlerRun } from './run.ts';
-import { isSuspension } from './steps/unsettled-calls.ts';
 
 /**
  * Owns the code of the steps that one attempt runs. Every promise, timer and socket that a step

@@ -1,6 +1,6 @@
 /** The values and errors that Node.js 26 has, and that older releases lacked. */
 import { Temporal as Polyfill } from 'temporal-polyfill';
-import { restoreParts } from '../../../../src/worker/executors/handler/steps/restored-values.ts';
+import { restoreParts } from '../../../../src/worker/steps/values/restored-values.ts';
 import t from '../../../support/exact-tap.ts';
 import { ONCE, raise, start } from '../../../support/sdk/step-cluster.ts';
 

@@ -4,7 +4,7 @@ import { createHash } from 'node:crypto';
 import type { Handler, HandlerContext } from '../../../../src/index.ts';
 import { Replica } from '../../../../src/manager/replica/replica.ts';
 import { createTestCluster } from '../../../../src/testing/index.ts';
-import { toUndoName } from '../../../../src/worker/executors/handler/steps/requests.ts';
+import { toUndoName } from '../../../../src/worker/steps/requests.ts';
 import { VERSION_10 } from '../../../support/cluster/replicas.ts';
 import t, { type Test } from '../../../support/exact-tap.ts';
 

@@ -14,7 +14,7 @@ import {
   getCurrentOwner,
 } from '../../../../../src/worker/executors/handler/current-attempt.ts';
 import { KeptRuns } from '../../../../../src/worker/executors/handler/kept-runs.ts';
-import { toEntry } from '../../../../../src/worker/executors/handler/steps/calls.ts';
+import { toEntry } from '../../../../../src/worker/steps/calls.ts';
 import t from '../../../../support/exact-tap.ts';
 import { waitFor } from '../../../../support/wait.ts';
 import { fill, TaskDriver } from '../../../../support/worker/kept-runs.ts';

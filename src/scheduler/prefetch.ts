@@ -63,7 +63,7 @@ import {
   type RunTime,
 } from '../model/tasks/prefetch.ts';
 import type { ClusterTime } from '../model/time.ts';
-import { addToSum, getOrCreate } from '../model/util/multimap.ts';
+import { addToSum } from '../model/util/multimap.ts';
 import { listReservedCapacity } from './capacity/reserved-capacity.ts';
 import type { Offers } from './capacity/room-for-replicas.ts';
 import { groupByRequirements } from './in-flight/new-tasks.ts';
@@ -109,7 +109,7 @@ export class Prefetcher {
 
   /** Called with the run times in a worker's report, before that report is proposed. */
   record(node: NodeEntry, runTimes: readonly RunTime[], nowMs: ClusterTime): void {
-    const known = getOrCreate(this.#runTimes, node, () => new Map());
+    const known = this.#runTimes.getOrInsertComputed(node, () => new Map());
     for (const [handler, { at }] of known) {
       if (at < nowMs - RUN_TIME_TTL_MS) known.delete(handler);
     }
@@ -167,7 +167,7 @@ export class Prefetcher {
   }
 
   #rememberQueue(node: NodeEntry, queue: string): void {
-    const queues = getOrCreate(this.#latestQueues, node, () => []);
+    const queues = this.#latestQueues.getOrInsertComputed(node, () => []);
     queues.push(queue);
     if (queues.length > MAX_PREFETCHED_TASKS) queues.shift();
   }

@@ -13,7 +13,6 @@ import { nodeId, session } from '../model/ids.ts';
 import { NO_RESULT } from '../model/task.ts';
 import type { TemporalTime } from '../model/temporal.ts';
 import type { Duration } from '../model/text/durations.ts';
-import { getOrCreate } from '../model/util/multimap.ts';
 import { QuorateError } from '../protocol/errors.ts';
 import type {
   ChildrenOptions,
@@ -418,7 +417,7 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
     const inProgress = Math.max(handlers, steps);
     const waitingForClock = sleeps + (isIdle ? 1 : 0);
     if (inProgress > waitingForClock)
-      getOrCreate(this.#busy, epoch, () => Promise.withResolvers<void>());
+      this.#busy.getOrInsertComputed(epoch, () => Promise.withResolvers<void>());
     else this.#markIdle(epoch);
   }
 

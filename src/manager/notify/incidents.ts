@@ -8,7 +8,6 @@
  * one incident.
  */
 import { FIRST_INCIDENT, type Problem } from '../../model/channel.ts';
-import { getOrCreate } from '../../model/util/multimap.ts';
 import { getAnnounced, type Report, toProblemKey } from './problems.ts';
 
 /**
@@ -30,7 +29,7 @@ export function assignIncidents(problems: readonly Problem[]): Problem[] {
 
   const incidents = new Map<number, Problem[]>();
   const add = (problem: Problem): void => {
-    getOrCreate(incidents, getIncident(problem), () => []).push(problem);
+    incidents.getOrInsertComputed(getIncident(problem), () => []).push(problem);
   };
   problems.filter(isOutage).filter(isAssigned).forEach(add);
 

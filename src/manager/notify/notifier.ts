@@ -1,5 +1,4 @@
 import type { Channel, ChannelTarget, Delivery } from '../../model/channel.ts';
-import { getOrCreate } from '../../model/util/multimap.ts';
 import { atNextPeriod, type Timer } from '../../shared/clock.ts';
 import type { NotifierContext } from './context.ts';
 import { LeaderNotifier } from './leader.ts';
@@ -25,7 +24,7 @@ export class Notifier {
       ...options,
       dateMs: () => options.sources.replica.dateMs(),
       count: (channel, outcome) => {
-        getOrCreate(this.counts, channel, () => ({ success: 0, failure: 0 }))[outcome] += 1;
+        this.counts.getOrInsertComputed(channel, () => ({ success: 0, failure: 0 }))[outcome] += 1;
       },
     };
     this.#leaderless = new LeaderlessNotifier(this.#context, notices);

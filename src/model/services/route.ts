@@ -1,7 +1,6 @@
 /** The route of a service: which requests a proxy sends to it (docs/guides/networks.md#load-balancing). */
 
 import type { ClusterTime } from '../time.ts';
-import { getOrCreate } from '../util/multimap.ts';
 
 /**
  * Hosts and path prefixes are inserted into Traefik's rules, so they must not contain characters
@@ -63,7 +62,10 @@ const formatRule = (host?: string, pathPrefix?: string): string =>
 const routersByRoute = new WeakMap<ServiceRoute, readonly Router[]>();
 
 export function listRouters(route: ServiceRoute): readonly Router[] {
-  return getOrCreate(routersByRoute, route, () => createRouters(route));
+  // The dashboard runs this too, and not every browser has `getOrInsertComputed`.
+  const routers = routersByRoute.get(route) ?? createRouters(route);
+  routersByRoute.set(route, routers);
+  return routers;
 }
 
 function createRouters({ rule, host, hosts, pathPrefix }: ServiceRoute): Router[] {

@@ -21,17 +21,3 @@ export function addToSum<Key>(sums: Map<Key, number>, key: Key, amount: number):
   if (sum === 0) sums.delete(key);
   else sums.set(key, sum);
 }
-
-/** Returns the value of a key. If the key has no value yet, `create` makes the value to store. */
-export function getOrCreate<Key, Value>(
-  map: { get(key: Key): Value | undefined; set(key: Key, value: Value): unknown },
-  key: Key,
-  create: () => NoInfer<Value>,
-): Value {
-  let value = map.get(key);
-  if (value === undefined) {
-    value = create();
-    map.set(key, value);
-  }
-  return value;
-}

@@ -11,7 +11,6 @@ import {
 import type { ClusterState } from '../../cluster/state/state.ts';
 import { VOLUME_PREFIX } from '../../model/services/replica-places.ts';
 import type { ClusterTime } from '../../model/time.ts';
-import { getOrCreate } from '../../model/util/multimap.ts';
 import { startOf } from './reservation-size.ts';
 
 /**
@@ -39,14 +38,15 @@ export function createLossMeter({ nodes }: ClusterState, nowMs: ClusterTime) {
   const shares = new Map<Requirements, number>();
   const sumCapacity = (key: string): number =>
     [...nodes.values()].reduce((sum, node) => sum + getCapacity(node, key), 0);
-  const getTotal = (key: string): number => getOrCreate(totals, key, () => sumCapacity(key)) || 1;
+  const getTotal = (key: string): number =>
+    totals.getOrInsertComputed(key, () => sumCapacity(key)) || 1;
   const computeShare = (task: Requirements): number =>
     Object.entries(toAmounts(task))
       .filter(([key]) => !key.startsWith(VOLUME_PREFIX))
       .reduce((max, [key, amount]) => Math.max(max, amount / getTotal(key)), Number.EPSILON);
 
   return (task: TaskEntry): number => {
-    const share = getOrCreate(shares, task.schedulingClass, () => computeShare(task));
+    const share = shares.getOrInsertComputed(task.schedulingClass, () => computeShare(task));
     const lastSavedAt = Math.max(startOf(task), task.status.history?.savedAt ?? 0);
     return share * Math.max(1, nowMs - lastSavedAt);
   };

@@ -10,7 +10,6 @@ import { firstUngrouped } from '../../cluster/state/queues/start-order.ts';
 import type { Task } from '../../model/task.ts';
 import { isJob } from '../../model/tasks/kind.ts';
 import type { ClusterTime } from '../../model/time.ts';
-import { getOrCreate } from '../../model/util/multimap.ts';
 import type { Explanation } from '../../protocol/schemas/explanation.ts';
 import type { Scope } from '../nodes/node-index.ts';
 import type { Scheduler } from '../scheduler.ts';
@@ -33,7 +32,8 @@ export function findCompetition(
 ): Pick<Explanation, 'position' | 'competing'> {
   const { state } = scheduler;
   const rows = new Map<string, Competitor>();
-  const rowOf = (queue: string): Competitor => getOrCreate(rows, queue, () => createRow(queue));
+  const rowOf = (queue: string): Competitor =>
+    rows.getOrInsertComputed(queue, () => createRow(queue));
 
   for (const { assigned } of nodes) {
     for (const { schedulingClass } of assigned.values()) {
@@ -136,6 +136,6 @@ function createOverlapTest(scheduler: Scheduler, nodes: readonly NodeEntry[]) {
   return (other: SchedulingClass): boolean => {
     const scope = scheduler.classes.get(other)?.scope;
     if (scope === undefined || !scheduler.isFeasible(other)) return false;
-    return getOrCreate(known, scope, () => overlaps(scope));
+    return known.getOrInsertComputed(scope, () => overlaps(scope));
   };
 }

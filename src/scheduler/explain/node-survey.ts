@@ -11,7 +11,6 @@ import { canEverFit } from '../../cluster/state/nodes/placement.ts';
 import { firstWaiting } from '../../cluster/state/queues/start-order.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import type { ClusterTime } from '../../model/time.ts';
-import { getOrCreate } from '../../model/util/multimap.ts';
 import { listReservedAgainst } from '../capacity/reserved-capacity.ts';
 import type { Scheduler } from '../scheduler.ts';
 
@@ -74,7 +73,7 @@ class NodeSurvey {
   }
 
   findRoom(schedulingClass: SchedulingClass): Room {
-    return getOrCreate(this.#rooms, schedulingClass, () =>
+    return this.#rooms.getOrInsertComputed(schedulingClass, () =>
       this.#visits < MAX_NODE_VISITS ? this.#countRoom(schedulingClass) : NO_ROOM,
     );
   }

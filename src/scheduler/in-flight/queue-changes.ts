@@ -12,7 +12,6 @@ import type { TaskId } from '../../model/ids.ts';
 import { schedulingQueueOf } from '../../model/queue.ts';
 import type { TaskSpec } from '../../model/task.ts';
 import type { ClusterTime } from '../../model/time.ts';
-import { getOrCreate } from '../../model/util/multimap.ts';
 
 /** The attempts of a queue or group that batches in flight start and end. */
 export interface UsageChange {
@@ -103,13 +102,13 @@ export class QueueChanges {
 
   #getQueue(spec: TaskSpec): QueueChange {
     const create = (): QueueChange => ({ total: noChange(), groups: new Map(), due: [] });
-    return getOrCreate(this.byQueue, schedulingQueueOf(spec), create);
+    return this.byQueue.getOrInsertComputed(schedulingQueueOf(spec), create);
   }
 
   /** The two sums in which the task counts: that of its queue, and that of its group. */
   #changesOf(spec: TaskSpec): readonly UsageChange[] {
     const queue = this.#getQueue(spec);
-    return [queue.total, getOrCreate(queue.groups, spec.own.group, noChange)];
+    return [queue.total, queue.groups.getOrInsertComputed(spec.own.group, noChange)];
   }
 }
 
@@ -128,7 +127,7 @@ export function foreseeTurns(
   for (const { byQueue } of batches) {
     const changes = byQueue.get(name)?.due.sort((a, b) => a.position - b.position) ?? [];
     for (const { group, sign } of changes) {
-      const copy = getOrCreate(copies, group, () => {
+      const copy = copies.getOrInsertComputed(group, () => {
         const applied = queue?.groups.get(group) ?? (group === '' ? queue?.ungrouped : undefined);
         const { turn = 0, due = 0, isBusy = false } = applied ?? {};
         return { turn, due, isBusy };

@@ -37,7 +37,6 @@ import { NODE_ID_LABEL, type NodeId } from '../../model/ids.ts';
 import { NODE_SPEC } from '../../model/node.ts';
 import { type Constraint, NO_DEVICES } from '../../model/task.ts';
 import { isJob } from '../../model/tasks/kind.ts';
-import { getOrCreate } from '../../model/util/multimap.ts';
 import { toRunKind } from '../../model/worker-features.ts';
 import { Branch } from './max-tree.ts';
 import {
@@ -489,7 +488,7 @@ export class NodeIndex {
       volumes: null,
     });
 
-    return getOrCreate(this.#groups, key, () => new NodeGroup(key, { ...node, labels }));
+    return this.#groups.getOrInsertComputed(key, () => new NodeGroup(key, { ...node, labels }));
   }
 
   #add(node: NodeEntry): IndexedNode {

@@ -72,7 +72,6 @@ import {
 import { countAllowed } from '../../model/queues/rate-limit.ts';
 import { placeOf, type TaskSpec } from '../../model/task.ts';
 import type { ClusterTime } from '../../model/time.ts';
-import { getOrCreate } from '../../model/util/multimap.ts';
 import type { InFlight } from '../in-flight/in-flight.ts';
 import { groupByRequirements, inOrder, type WaitingTask } from '../in-flight/new-tasks.ts';
 import {
@@ -606,7 +605,7 @@ export class TaskOrder {
     if (limiter === null) return null;
 
     this.#rivals ??= new Map();
-    return getOrCreate(this.#rivals, limiter, () => {
+    return this.#rivals.getOrInsertComputed(limiter, () => {
       this.#sharedChanges ??= sumSharedChanges(this.#state, this.#changes);
       const change = this.#sharedChanges.get(limiter);
       const limit = new SharedLimit(this.#state, limiter, this.nowMs, change);
@@ -620,7 +619,7 @@ export class TaskOrder {
     const { queues } = this.#state;
     if (!sharesGroup(queues, limiter, name)) return null;
 
-    return getOrCreate(groups, name, () => {
+    return groups.getOrInsertComputed(name, () => {
       const change = this.#sharedChanges?.get(limiter)?.groups.get(name);
       const limit = copyGroupLimit(queues, limiter, name, this.nowMs, change);
       return { limit, groups: [], areLanesRead: false };

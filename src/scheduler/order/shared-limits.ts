@@ -18,7 +18,6 @@ import type { ClusterState } from '../../cluster/state/state.ts';
 import { hasGroupLimits } from '../../model/queue.ts';
 import { countAllowed } from '../../model/queues/rate-limit.ts';
 import type { ClusterTime } from '../../model/time.ts';
-import { getOrCreate } from '../../model/util/multimap.ts';
 import type { QueueChanges } from '../in-flight/queue-changes.ts';
 import type { NodeIndex } from '../nodes/node-index.ts';
 
@@ -58,11 +57,11 @@ export function sumSharedChanges(
       const limiter = queue && findSharedLimit(queue);
       if (!queue || !limiter) continue;
 
-      const sum = getOrCreate(sums, limiter, () => ({ ...noChange(), groups: new Map() }));
+      const sum = sums.getOrInsertComputed(limiter, () => ({ ...noChange(), groups: new Map() }));
       sum.ends += total.ends;
       if (hasGroupLimits(limiter.settings)) {
         for (const [group, { ends }] of groups)
-          getOrCreate(sum.groups, group, noChange).ends += ends;
+          sum.groups.getOrInsertComputed(group, noChange).ends += ends;
       }
 
       for (const { group, sign, priority, position } of due) {

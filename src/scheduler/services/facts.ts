@@ -39,7 +39,6 @@ import {
   withoutSurge,
 } from '../../model/service.ts';
 import type { TaskSpec } from '../../model/task.ts';
-import { getOrCreate } from '../../model/util/multimap.ts';
 import { Room } from './free-capacity.ts';
 import { fitInstances, type ServiceContext } from './spread.ts';
 
@@ -170,7 +169,10 @@ export class ServiceFacts {
   /** Where a version fits now, before any planned change. PERF: the first call is O(nodes). */
   room(version = this.version): Room {
     const { context, service } = this;
-    return getOrCreate(this.#rooms, version, () => new Room(context.state, service, version));
+    return this.#rooms.getOrInsertComputed(
+      version,
+      () => new Room(context.state, service, version),
+    );
   }
 
   /** Whether the desired version, or else the fallback, will fit once this instance has ended. */

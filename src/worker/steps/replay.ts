@@ -36,7 +36,6 @@
 import type { HistoryEntry } from '../../model/steps/history.ts';
 import type { SerializedValue } from '../../model/tasks/payload.ts';
 import { toPrintedNumber } from '../../model/util/json-numbers.ts';
-import { getOrCreate } from '../../model/util/multimap.ts';
 import { decodeValue } from '../../shared/payload.ts';
 import type { ParsedInput } from './parsed-input.ts';
 import { toUndoName } from './requests.ts';
@@ -277,7 +276,7 @@ export class Replay {
 
   /** Returns all the steps that count as open at the cancel with this index. */
   addOpenAtCancel(index: number, steps: readonly string[]): string[] {
-    const noted = getOrCreate(this.openAtCancel, index, () => new Set<string>());
+    const noted = this.openAtCancel.getOrInsertComputed(index, () => new Set<string>());
     for (const step of steps) noted.add(step);
     return [...noted];
   }
@@ -490,7 +489,7 @@ export class Replay {
   }
 
   #addRead(name: string, payload: SerializedValue | null): void {
-    getOrCreate(this.reads, name, () => []).push(payload);
+    this.reads.getOrInsertComputed(name, () => []).push(payload);
   }
 
   #addCursor(name: string, { read, payload }: Extract<Note, { type: 'cursor' }>): void {
@@ -515,7 +514,7 @@ export class Replay {
   ): StoredCall {
     const key = toKey(entry.name, occurrence);
     const { fingerprint, nonCancellable = false, seen = 0 } = entry;
-    return getOrCreate(this.calls, key, () => ({
+    return this.calls.getOrInsertComputed(key, () => ({
       key,
       name: entry.name,
       kind,

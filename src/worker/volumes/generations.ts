@@ -1,4 +1,3 @@
-import { getOrCreate } from '../../model/util/multimap.ts';
 import { generationOf, toVolumeRef, type VolumeRef } from '../../model/volume.ts';
 
 /**
@@ -36,7 +35,7 @@ export class Generations {
   /** `found` is what the disk has now. Returns the function to call when the writer has ended. */
   open(found: VolumeRef, epoch: number): () => void {
     const key = `${found.name}/${found.id}`;
-    const entry = getOrCreate(this.#open, key, () => {
+    const entry = this.#open.getOrInsertComputed(key, () => {
       const volume = this.#raise(found, getOpenGeneration(found, epoch));
       return { volume, writers: 0 };
     });

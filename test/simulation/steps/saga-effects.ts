@@ -4,7 +4,6 @@
  *
  * An *order* is a task, and its *lineage* has the ids of its ancestors, followed by its own id.
  */
-import { getOrCreate } from '../../../src/model/util/multimap.ts';
 
 interface Parcel {
   readonly lineage: readonly string[];
@@ -32,7 +31,7 @@ export class EffectChecker {
   #parcels: Parcel[] = [];
 
   of(id: string): Order {
-    return getOrCreate(this.#orders, id, () => new Order());
+    return this.#orders.getOrInsertComputed(id, () => new Order());
   }
 
   isForcedOn(lineage: readonly string[]): boolean {
@@ -88,7 +87,9 @@ export class EffectChecker {
   }
 
   onCardCharge(id: string, bill: string, card: string): void {
-    const cards = getOrCreate(this.of(id).cards, bill, () => new Set<string>()).add(card);
+    const cards = this.of(id)
+      .cards.getOrInsertComputed(bill, () => new Set<string>())
+      .add(card);
     if (cards.size > 1) this.violations.push(`${id}: ${bill} is charged to two cards`);
   }
 

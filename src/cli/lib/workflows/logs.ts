@@ -7,7 +7,6 @@
  */
 import type { Client } from '../../../client/client.ts';
 import type { LogChunk, LogOffset, LogOptions } from '../../../client/tasks/logs.ts';
-import { getOrCreate } from '../../../model/util/multimap.ts';
 import type { WorkflowTask } from '../../../protocol/schemas/workflows.ts';
 import { formatError } from '../../../terminal/exit.ts';
 import { formatCount } from '../../../terminal/output.ts';
@@ -144,7 +143,7 @@ export class WorkflowLogs {
 
   #getOrCreatePosition(taskId: string): Position {
     const unread = { next: null, hadStartedAtFirstRound: this.#isFirstRound, printer: null };
-    return getOrCreate(this.#positions, taskId, () => unread);
+    return this.#positions.getOrInsert(taskId, unread);
   }
 
   #openLog({ id, finishedAt }: WorkflowTask, position: Position): AsyncIterable<LogChunk> {

@@ -14,7 +14,6 @@ import {
 } from '../../../model/service.ts';
 import { joinsNetwork } from '../../../model/services/addresses.ts';
 import type { ContainerRun } from '../../../model/task.ts';
-import { getOrCreate } from '../../../model/util/multimap.ts';
 import type { ClusterState } from '../../state/state.ts';
 
 /** `db:5432`, but not the end of `example.com:80`, or the login in `user:1234@db`. */
@@ -72,7 +71,7 @@ const usedAddresses = new WeakMap<InstanceTemplate, Address[]>();
 function listUsedAddresses(template: InstanceTemplate): Address[] {
   const { command, env } = template.task.run as ContainerRun;
   const find = () => findAddresses([command, env, template.files]).map(splitAddress);
-  return getOrCreate(usedAddresses, template, find);
+  return usedAddresses.getOrInsertComputed(template, find);
 }
 
 /**

@@ -15,7 +15,6 @@ import {
   type StreamedTry,
 } from '../../../model/steps/stream.ts';
 import { measureSegments } from '../../../model/steps/stream-size.ts';
-import { getOrCreate } from '../../../model/util/multimap.ts';
 import { countRows, findRow, rowKey } from '../../state/steps/records.ts';
 import type { Decoded } from '../../state/tasks/payloads.ts';
 import type { Reader } from '../workflows/workflows.ts';
@@ -62,7 +61,9 @@ export function createLiveTest(reader: Reader, header: HistoryHeader) {
   return ({ name, start }: StoredSegment): boolean => {
     if (streamOf(header).obsoleteBytes === 0) return true;
 
-    const latestTry = getOrCreate(tries, name, () => findRow(reader, header, 'streamedTry', name));
+    const latestTry = tries.getOrInsertComputed(name, () =>
+      findRow(reader, header, 'streamedTry', name),
+    );
     if (latestTry === undefined || start >= latestTry.start) return true;
     return latestTry.kept?.ranges.some(([from, to]) => from <= start && start < to) === true;
   };

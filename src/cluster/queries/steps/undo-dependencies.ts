@@ -4,7 +4,6 @@
  */
 import type { TaskId } from '../../../model/ids.ts';
 import type { Task } from '../../../model/task.ts';
-import { getOrCreate } from '../../../model/util/multimap.ts';
 import { hasRule } from '../../../model/versions.ts';
 import { dependencyId } from '../../../model/workflow.ts';
 import { findFinished } from '../../state/tasks/finished.ts';
@@ -32,7 +31,7 @@ export function findUndoDependencies(reader: Reader): Set<TaskId> {
     const links = readLinks(reader, id, token);
     const arrayId = links?.isElement ? links.parent : undefined;
     if (arrayId === undefined) add(links);
-    else getOrCreate(arrays, arrayId, () => readArray(arrayId));
+    else arrays.getOrInsertComputed(arrayId, () => readArray(arrayId));
   }
   for (const links of arrays.values()) add(links);
   return ids;

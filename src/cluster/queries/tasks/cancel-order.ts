@@ -17,7 +17,6 @@
  */
 
 import type { TaskId } from '../../../model/ids.ts';
-import { getOrCreate } from '../../../model/util/multimap.ts';
 import { isInOrderedGroup } from '../../state/queues/table.ts';
 import type { ClusterState, TaskEntry } from '../../state/state.ts';
 import { scopedKey } from '../../state/tasks/unique-keys.ts';
@@ -67,7 +66,7 @@ export class CancelOrder {
   add(task: TaskEntry): boolean {
     if (this.#selected.has(task)) return false;
     this.#selected.add(task);
-    getOrCreate(this.#byRank, this.#getRank(task), () => []).push(task);
+    this.#byRank.getOrInsertComputed(this.#getRank(task), () => []).push(task);
     return true;
   }
 

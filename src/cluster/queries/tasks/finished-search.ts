@@ -23,7 +23,6 @@ import type { FullTask } from '../../../model/task.ts';
 import { listStoredWords } from '../../../model/tasks/error-text.ts';
 import { matchesKind } from '../../../model/tasks/kind.ts';
 import { foldCase } from '../../../model/text/fold-case.ts';
-import { getOrCreate } from '../../../model/util/multimap.ts';
 import { REFERENCE_MARK } from '../../codec/payload.ts';
 import { holdsTask } from '../../codec/records.ts';
 import { type FinishedTasks, type RecordLookup, readPackIf } from '../../state/tasks/finished.ts';
@@ -124,7 +123,7 @@ export class FinishedSearch {
   }
 
   #isInScope(queue: string): boolean {
-    return getOrCreate(this.#scopeByQueue, queue, () => inScope(this.#filter.scope, queue));
+    return this.#scopeByQueue.getOrInsertComputed(queue, () => inScope(this.#filter.scope, queue));
   }
 
   get #testsContent(): boolean {

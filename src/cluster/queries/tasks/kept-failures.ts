@@ -6,7 +6,6 @@
 
 import { toSchedulingQueue } from '../../../model/queue.ts';
 import type { ClusterTime } from '../../../model/time.ts';
-import { getOrCreate } from '../../../model/util/multimap.ts';
 import { isComplete, workflowOf } from '../../../model/workflow.ts';
 import { getQueueSettings } from '../../state/queues/table.ts';
 import type { ClusterState } from '../../state/state.ts';
@@ -67,7 +66,7 @@ export function countKeptFailures(
       groups = slots.filter((slot) => isKeptFailure(state, slot) && isOld(slot.finishedAt));
     }
     for (const { kind, queue, removable } of groups)
-      getOrCreate(byQueue, toSchedulingQueue(kind, queue), createCounts).failed += removable;
+      byQueue.getOrInsertComputed(toSchedulingQueue(kind, queue), createCounts).failed += removable;
   }
   return { byQueue, headBytes: bytes };
 }

@@ -5,14 +5,14 @@
 
 import { NODE_ID_LABEL, type NodeId } from '../../../model/ids.ts';
 import type { Constraint } from '../../../model/task.ts';
-import { addTo, deleteFrom, getOrCreate } from '../../../model/util/multimap.ts';
+import { addTo, deleteFrom } from '../../../model/util/multimap.ts';
 import type { RunKind } from '../../../model/worker-features.ts';
 import type { LabelIndex, NodeEntry } from '../entries.ts';
 
 /** Adds a node to the label index, which finds candidates without a scan of all nodes. */
 export function addLabels(index: LabelIndex, node: NodeEntry): void {
   for (const [label, value] of indexedPairs(node)) {
-    const values = getOrCreate(index, label, () => new Map());
+    const values = index.getOrInsertComputed(label, () => new Map());
     addTo(values, value, node);
   }
 }

@@ -6,7 +6,7 @@
 
 import type { TaskId } from '../../../model/ids.ts';
 import type { Halt } from '../../../model/queue.ts';
-import { addToSum, getOrCreate } from '../../../model/util/multimap.ts';
+import { addToSum } from '../../../model/util/multimap.ts';
 import type { HaltEntry, QueueEntry, Queues } from '../entries.ts';
 import { haltBytes } from '../sizes.ts';
 import type { Slot } from '../tasks/finished.ts';
@@ -18,7 +18,9 @@ const earlierFirst = (a: HaltEntry, b: HaltEntry): boolean => a.halt.groupSeq < 
 /** Adds a new or restored halt. It marks no record as changed. */
 export function indexHalt(queues: Queues, queue: QueueEntry, halt: Halt): void {
   const entry = { halt, queue, heapIndex: -1 };
-  getOrCreate(queue.halts, halt.group, () => new Heap(earlierFirst, setHeapIndex)).push(entry);
+  queue.halts
+    .getOrInsertComputed(halt.group, () => new Heap(earlierFirst, setHeapIndex))
+    .push(entry);
   queues.halts.set(halt.taskId, entry);
   countHalt(queues, entry, 1);
 }

@@ -15,8 +15,6 @@
  * Source: start-time fair queueing (Goyal, Vin and Cheng, 1996).
  */
 
-import { getOrCreate } from '../../../model/util/multimap.ts';
-
 /** Otherwise the retries of an hour in which the other queues were idle would be held against a queue. */
 const MAX_RETRIES_AHEAD = 20;
 
@@ -64,7 +62,7 @@ export class StartShares {
   }
 
   #getRound(priority: number): Round {
-    return getOrCreate(this.#rounds, priority, () => ({ latest: 0, byQueue: new Map() }));
+    return this.#rounds.getOrInsertComputed(priority, () => ({ latest: 0, byQueue: new Map() }));
   }
 
   forget({ name }: Sharer): void {

@@ -9,7 +9,6 @@ import type { Instance, Service } from '../../../model/service.ts';
 import { isGoingBack, isRollingOut, parsePortKind } from '../../../model/service.ts';
 import { DEVICE_PREFIX, type ReplicaPlaces } from '../../../model/services/replica-places.ts';
 import type { TaskSpec } from '../../../model/task.ts';
-import { getOrCreate } from '../../../model/util/multimap.ts';
 
 /** The size of an instance, including its status, whose size the API bounds. */
 const INSTANCE_BYTES = 2048;
@@ -118,7 +117,7 @@ export class Services {
       if (this.placesOn(nodeId).size === 0) this.#placesByNode.delete(nodeId);
     }
     for (const place of places ?? [])
-      getOrCreate(this.#placesByNode, place.nodeId, () => new Map()).set(id, place);
+      this.#placesByNode.getOrInsertComputed(place.nodeId, () => new Map()).set(id, place);
   }
 
   /**
@@ -163,7 +162,7 @@ export class Services {
 
   putInstance(instance: Instance): void {
     const { id, serviceId } = instance;
-    getOrCreate(this.#byService, serviceId, () => new Map()).set(id, instance);
+    this.#byService.getOrInsertComputed(serviceId, () => new Map()).set(id, instance);
     this.instances.set(id, instance);
     this.dirtyInstances.set(id, instance);
     this.#changeCount++;

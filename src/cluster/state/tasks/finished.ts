@@ -35,7 +35,7 @@ import type { TaskKind } from '../../../model/tasks/kind.ts';
 import type { ClusterTime } from '../../../model/time.ts';
 import { countLeading } from '../../../model/util/binary-search.ts';
 import { invariant } from '../../../model/util/invariant.ts';
-import { addToSum, getOrCreate } from '../../../model/util/multimap.ts';
+import { addToSum } from '../../../model/util/multimap.ts';
 import {
   type FinishedHeader,
   finishedKey,
@@ -178,7 +178,7 @@ export class Slot {
   static replace(finished: FinishedTasks, tombstones: Iterable<readonly [Slot, Tombstone]>): void {
     const byPack = new Map<FinishedPack, Map<number, Tombstone>>();
     for (const [slot, tombstone] of tombstones)
-      getOrCreate(byPack, slot.#pack, () => new Map()).set(slot.#offset, tombstone);
+      byPack.getOrInsertComputed(slot.#pack, () => new Map()).set(slot.#offset, tombstone);
     for (const [pack, byOffset] of byPack) replaceSlots(finished, pack, byOffset);
   }
 
@@ -382,7 +382,11 @@ function countSlot(
   }
 
   const table = kind === 'job' ? byQueue : internal;
-  const counts = getOrCreate(table, queue, () => ({ succeeded: 0, failed: 0, cancelled: 0 }));
+  const counts = table.getOrInsertComputed(queue, () => ({
+    succeeded: 0,
+    failed: 0,
+    cancelled: 0,
+  }));
   counts[state] += sign;
   if (sumOutcomes(counts) === 0) table.delete(queue);
 }

@@ -38,7 +38,7 @@ import type { TaskId } from '../../../model/ids.ts';
 import { queueOf } from '../../../model/queue.ts';
 import type { Condition, Task, TaskLinks, TaskSpec, WorkflowSpec } from '../../../model/task.ts';
 import type { ClusterTime } from '../../../model/time.ts';
-import { addToSum, getOrCreate } from '../../../model/util/multimap.ts';
+import { addToSum } from '../../../model/util/multimap.ts';
 import { hasRule, type Versioned } from '../../../model/versions.ts';
 import {
   conditionOf,
@@ -431,7 +431,7 @@ export class TaskGraph {
   }
 
   #addEdge(node: GraphNode, id: TaskId, on: Condition, findEnded: FindEnded): Edge {
-    const target = getOrCreate(this.targets, id, () => {
+    const target = this.targets.getOrInsertComputed(id, () => {
       const ended = findEnded(id);
       return { id, edges: new Set<Edge>(), end: ended && this.#toEnd(ended) };
     });

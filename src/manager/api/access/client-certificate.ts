@@ -12,7 +12,6 @@ import { serverId } from '../../../../raft/ids.ts';
 import { ownsNode } from '../../../cluster/commands/nodes/owners.ts';
 import type { CertificateAuthority } from '../../../model/access/credentials.ts';
 import { nodeId } from '../../../model/ids.ts';
-import { getOrCreate } from '../../../model/util/multimap.ts';
 import { parseCertificateSubject } from '../../../protocol/certificate-subject.ts';
 import { QuorateError } from '../../../protocol/errors.ts';
 import type { Clock } from '../../../shared/clock.ts';
@@ -106,7 +105,7 @@ export class CertificateVerifier {
   }
 
   #certificateOn(socket: TLSSocket): PeerCertificate | null {
-    return getOrCreate(this.#certificates, socket, () => {
+    return this.#certificates.getOrInsertComputed(socket, () => {
       const x509 = socket.getPeerX509Certificate();
       return x509 === undefined ? null : parse(x509, this.#options.replica);
     });

@@ -3,7 +3,6 @@ import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import type { FastifyInstance, FastifyReply } from 'fastify';
-import { getOrCreate } from '../../../model/util/multimap.ts';
 import { PAGE_ASSETS, PAGES } from '../../../protocol/dashboard-pages.ts';
 import { QuorateError } from '../../../protocol/errors.ts';
 import { packageRoot } from '../../../shared/package.ts';
@@ -45,7 +44,7 @@ interface Asset {
 export function registerDashboard(app: FastifyInstance, count: (status: number) => void): void {
   const cache = new Map<string, Asset>();
   const loadAsset = (file: string): Asset =>
-    getOrCreate(cache, file, () => {
+    cache.getOrInsertComputed(file, () => {
       const plain = readAsset(file);
       const hash = createHash('sha256').update(plain).digest('base64url');
       return { plain, zipped: gzipSync(plain), etag: `"${hash.slice(0, 22)}"` };

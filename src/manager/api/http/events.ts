@@ -1,7 +1,6 @@
 /** Writes the stream of events (handlers/events/events.ts) to an HTTP response. */
 
 import type { ServerResponse } from 'node:http';
-import { getOrCreate } from '../../../model/util/multimap.ts';
 import { type EventLine, isEvent } from '../../../protocol/events.ts';
 import type { RequestInput } from '../../../protocol/http.ts';
 import type { Clock } from '../../../shared/clock.ts';
@@ -87,7 +86,7 @@ export class EventStreams {
   /** PERF: for a single reader, remembering a line would cost more than serializing it. */
   #toText(format: Format, line: EventLine): string {
     const toJson = (): string => JSON.stringify(line);
-    return format.text(line, this.open > 1 ? getOrCreate(jsons, line, toJson) : toJson());
+    return format.text(line, this.open > 1 ? jsons.getOrInsertComputed(line, toJson) : toJson());
   }
 
   /** Resolves with false if the reader is gone or too slow. */

@@ -9,7 +9,6 @@ import { getVolumeChanges } from '../../../cluster/queries/volumes.ts';
 import type { Epoch, NodeId, Session, TaskId } from '../../../model/ids.ts';
 import type { HostEntry } from '../../../model/services/addresses.ts';
 import type { MonotonicTime } from '../../../model/time.ts';
-import { getOrCreate } from '../../../model/util/multimap.ts';
 import type { AssignmentUpdate, StopRequest } from '../../../protocol/schemas/workers.ts';
 import { Watch, type WatchSource } from './watch.ts';
 
@@ -61,7 +60,7 @@ export class Watches {
   }
 
   assigned(nodeId: NodeId, taskId: TaskId, epoch: Epoch): void {
-    getOrCreate(this.#unconfirmed, nodeId, () => new Map()).set(epoch, taskId);
+    this.#unconfirmed.getOrInsertComputed(nodeId, () => new Map()).set(epoch, taskId);
 
     const watch = this.#byNode.get(nodeId);
     if (watch === undefined) return;

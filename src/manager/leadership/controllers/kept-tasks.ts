@@ -31,7 +31,7 @@ import type { PackSummary } from '../../../cluster/state/tasks/pack-header.ts';
 import type { TaskId } from '../../../model/ids.ts';
 import type { Task } from '../../../model/task.ts';
 import type { ClusterTime, MonotonicTime } from '../../../model/time.ts';
-import { addToSum, getOrCreate } from '../../../model/util/multimap.ts';
+import { addToSum } from '../../../model/util/multimap.ts';
 import { isComplete } from '../../../model/workflow.ts';
 import type { Now } from './controller.ts';
 
@@ -230,7 +230,7 @@ class Slice {
 
     // Only a dependency is needed without a workflow or an owner.
     const aboveId = getAboveId(task) as TaskId;
-    return getOrCreate(this.#lineages, aboveId, () => this.#climb(aboveId));
+    return this.#lineages.getOrInsertComputed(aboveId, () => this.#climb(aboveId));
   }
 
   /** Goes up through workflows and tombstones, as far as the first parent that still exists. */

@@ -35,7 +35,6 @@ import type { ClusterState } from '../../../cluster/state/state.ts';
 import { getGroupLimits } from '../../../model/queue.ts';
 import { isJob } from '../../../model/tasks/kind.ts';
 import type { ClusterTime } from '../../../model/time.ts';
-import { getOrCreate } from '../../../model/util/multimap.ts';
 
 /** The scheduler may not have looked at a task yet that has waited for less than this. */
 const MIN_WAIT_MS = 30_000;
@@ -135,7 +134,7 @@ class BlockerSearch {
   }
 
   #getHung(owner: QueueEntry | GroupEntry): TaskEntry[] {
-    return getOrCreate(this.#hungByOwner, owner, () => []);
+    return this.#hungByOwner.getOrInsertComputed(owner, () => []);
   }
 
   #listIfAllHung(owner: QueueEntry | GroupEntry, active: number): TaskEntry[] {
@@ -199,7 +198,7 @@ class BlockerSearch {
   /** PERF: thousands of running jobs share a scheduling class. */
   #getAmounts(schedulingClass: SchedulingClass): ReadonlyMap<string, number> {
     const listAmounts = () => new Map(Object.entries(toAmounts(schedulingClass)));
-    return getOrCreate(this.#amounts, schedulingClass, listAmounts);
+    return this.#amounts.getOrInsertComputed(schedulingClass, listAmounts);
   }
 }
 

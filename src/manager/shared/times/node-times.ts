@@ -12,7 +12,6 @@
 
 import type { NodeId } from '../../../model/ids.ts';
 import type { ClusterTime } from '../../../model/time.ts';
-import { getOrCreate } from '../../../model/util/multimap.ts';
 import type { HandlerRunTime } from '../../../protocol/schemas/task-times.ts';
 import { RecentPeriods } from './recent-periods.ts';
 
@@ -75,7 +74,7 @@ function addPair(period: Period, handler: string, nodeId: NodeId): Runs | null {
   period.pairs++;
 
   const runs = { count: 0, samples: [] };
-  getOrCreate(period.byHandler, handler, () => new Map()).set(nodeId, runs);
+  period.byHandler.getOrInsertComputed(handler, () => new Map()).set(nodeId, runs);
   return runs;
 }
 
@@ -86,7 +85,7 @@ function compareAll(periods: readonly Period[], isAlive: IsAlive): Map<NodeId, H
     const living = [...joinPeriods(periods, handler)].filter(([nodeId]) => isAlive(nodeId));
     const nodes = living.map(([nodeId, runs]) => summarizeNode(nodeId, runs));
     for (const [nodeId, runTime] of compareNodes(handler, nodes)) {
-      const runTimes = getOrCreate(byNode, nodeId, () => []);
+      const runTimes = byNode.getOrInsertComputed(nodeId, () => []);
       if (runTime.isSlow) runTimes.unshift(runTime);
       else runTimes.push(runTime);
     }
@@ -99,7 +98,7 @@ function joinPeriods(periods: readonly Period[], handler: string): Map<NodeId, R
   const joined = new Map<NodeId, Runs[]>();
   for (const { byHandler } of periods) {
     for (const [nodeId, runs] of byHandler.get(handler) ?? [])
-      getOrCreate(joined, nodeId, () => []).push(runs);
+      joined.getOrInsertComputed(nodeId, () => []).push(runs);
   }
   return joined;
 }

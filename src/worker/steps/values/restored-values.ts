@@ -8,7 +8,6 @@
  */
 import { types } from 'node:util';
 import { defineHidden } from '../../../model/util/class-members.ts';
-import { getOrCreate } from '../../../model/util/multimap.ts';
 import { isError } from '../../executors/describe-thrown.ts';
 import { codedError } from '../../executors/errors.ts';
 import { watchCopy } from './error-classes.ts';
@@ -181,7 +180,7 @@ function createInstanceRestorer(shape: Shape, options: RestoreOptions): Restorer
     if (form === 'scalar' && shape.isClassGuarded)
       watchCopy(instance, { lostClasses: [shape.className], onTested: options.onClassTested });
 
-    const prototype = getOrCreate(prototypes, form, () => {
+    const prototype = prototypes.getOrInsertComputed(form, () => {
       const markers = createMarkers(shape, options);
       return form === 'fields' ? markers : createScalarPrototype(markers, form);
     });

@@ -17,7 +17,6 @@ import {
   listClassMembers,
   listPrototypes,
 } from '../../../model/util/class-members.ts';
-import { getOrCreate } from '../../../model/util/multimap.ts';
 import { isError } from '../../executors/describe-thrown.ts';
 import { codedError } from '../../executors/errors.ts';
 import type { SecretMask } from '../../executors/secret-mask.ts';
@@ -209,7 +208,7 @@ export class ValueSplitter {
    * has only its own class guarded.
    */
   #watchClasses(instance: object): string[] {
-    return getOrCreate(this.#classesByPrototype, Object.getPrototypeOf(instance), () => {
+    return this.#classesByPrototype.getOrInsertComputed(Object.getPrototypeOf(instance), () => {
       if (hasToJson(instance)) {
         hookClass(instance.constructor);
         return [getClassName(instance)];
@@ -331,11 +330,13 @@ export class ValueSplitter {
   protected listInherited(object: object, wanted: 'getters' | 'all'): string[] {
     const prototype = Object.getPrototypeOf(object);
     if (prototype === Object.prototype || prototype === Array.prototype) return [];
-    return getOrCreate(this.#membersByPrototype, prototype, () => listClassMembers(object, wanted));
+    return this.#membersByPrototype.getOrInsertComputed(prototype, () =>
+      listClassMembers(object, wanted),
+    );
   }
 
   #addShapeOf(instance: object, form: 'fields' | 'toJson' | 'scalar'): void {
-    const shape = getOrCreate(this.#shapes[form], Object.getPrototypeOf(instance), () =>
+    const shape = this.#shapes[form].getOrInsertComputed(Object.getPrototypeOf(instance), () =>
       form === 'scalar'
         ? describeScalarShape(this.#step, instance)
         : describeShape(this.#step, instance, form === 'toJson'),
@@ -363,9 +364,8 @@ export class ValueSplitter {
   }
 
   protected addPart(part: Part, key: string | Shape = JSON.stringify(part)): void {
-    getOrCreate(this.parts, key, (): StoredPart => ({ ...part, paths: [] })).paths.push([
-      ...this.path,
-    ]);
+    const { paths } = this.parts.getOrInsertComputed(key, () => ({ ...part, paths: [] }));
+    paths.push([...this.path]);
   }
 }
 

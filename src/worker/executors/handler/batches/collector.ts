@@ -6,7 +6,6 @@
  * batcher.ts closes a batch as soon as it is due. ../processes/batches.ts first waits for a process.
  */
 
-import { getOrCreate } from '../../../../model/util/multimap.ts';
 import type { Clock, Timer } from '../../../../shared/clock.ts';
 
 export interface BatchLimits {
@@ -74,8 +73,8 @@ export class Collector<Settings extends BatchLimits, Item> {
   }
 
   #findOrOpen(settings: Settings, key: string): Batch<Settings, Item> {
-    const batches = getOrCreate(this.#open, settings, () => new Map());
-    return getOrCreate(batches, key, () => {
+    const batches = this.#open.getOrInsertComputed(settings, () => new Map());
+    return batches.getOrInsertComputed(key, () => {
       const dueAt = Number.POSITIVE_INFINITY;
       return { key, settings, items: new Set<Item>(), isDue: false, dueAt, timer: null };
     });

@@ -1,6 +1,6 @@
 /*
  * Suppose that a deploy has renamed a finished step, and that the worker has refused to run the step
- * again (worker/executors/handler/steps/renamed-steps.ts). A failed task would refuse its signals, and
+ * again (worker/steps/renamed-steps.ts). A failed task would refuse its signals, and
  * a saga's work would stay half done. So the task is postponed until a deploy has repaired the code.
  */
 

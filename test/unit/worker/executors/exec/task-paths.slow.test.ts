@@ -55,7 +55,7 @@ async function runAll(
 
 t.test('a program that no shell has started has its directory in PWD', async (t) => {
   const argv = ['printenv', 'PWD'];
-  const results = await runAll(t, 'group', { cwd: '/usr' }, [
+  const results = await runAll(t, 'tree', { cwd: '/usr' }, [
     { argv },
     { argv, cwd: '/etc' },
     { argv, cwd: './lib/' },

@@ -191,7 +191,7 @@ export class WorkerLifecycle {
     const isRestarting = keepContainers && parts.attempts.hasAdoptable;
     await Promise.all([
       parts.session.stopAssignments(LAST_ASSIGNMENTS_MS, isRestarting),
-      parts.attempts.close('shutdown', {
+      parts.attempts.shutdown.run('shutdown', {
         graceMs,
         drainMs,
         keepsAdoptable: isRestarting,
@@ -265,7 +265,7 @@ export class WorkerLifecycle {
    */
   async #abandon({ keepContainers }: { readonly keepContainers: boolean }): Promise<void> {
     const { parts } = this;
-    await parts.attempts.close('superseded', {
+    await parts.attempts.shutdown.run('superseded', {
       graceMs: ABANDON_GRACE_MS,
       keepsAdoptable: keepContainers,
     });

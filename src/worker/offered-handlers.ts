@@ -125,7 +125,7 @@ export class OfferedHandlers {
     await waitAtMost(clock, LAST_ASSIGNMENTS_MS, this.#deps.updateSpec());
     await waitAtMost(clock, drainMs, Promise.all(set.running.values()));
 
-    attempts.warnOfInterruption(set.running.keys(), drainMs);
+    attempts.shutdown.warnOfInterruption(set.running.keys(), drainMs);
     for (const epoch of set.running.keys()) attempts.stop(epoch, 'shutdown', graceMs);
     await Promise.all(set.running.values());
     await sets.remove(set);

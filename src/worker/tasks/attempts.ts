@@ -20,7 +20,7 @@ import { TransientMap } from '../../cluster/state/util/transient-map.ts';
 import { type ErrorReport, formatErrorChain } from '../../model/tasks/error-text.ts';
 import { HANDED_BACK } from '../../model/tasks/prefetch.ts';
 import type { Assignment, StopRequest } from '../../protocol/schemas/workers.ts';
-import { type Clock, waitAtMost } from '../../shared/clock.ts';
+import type { Clock } from '../../shared/clock.ts';
 import type { Logger } from '../../shared/logger.ts';
 import {
   type AdoptedAttempt,
@@ -55,6 +55,8 @@ import { RateGuard } from './rate-guard.ts';
 import type { Outbox, OutcomeItem } from './reports.ts';
 import { ResultCache } from './result-cache.ts';
 import { SentFiles } from './sent-files.ts';
+import { Shutdown } from './shutdown.ts';
+import { Timeouts } from './timeouts.ts';
 
 export interface AttemptsOptions
   extends Omit<LaunchOptions, 'rateGuard' | 'resetTimeout' | 'resultCache' | 'sentFiles'> {
@@ -69,20 +71,6 @@ export interface AttemptsOptions
   readonly getSlots?: (() => number) | undefined;
 }
 
-interface CloseOptions {
-  /** The upper limit of the time that an attempt gets to stop. */
-  readonly graceMs: number;
-  /** How long running attempts may continue before they are stopped. Default: 0. */
-  readonly drainMs?: number;
-  /**
-   * Leaves the attempts running that the worker's next process can adopt. The caller must then call
-   * `detach` at the end.
-   */
-  readonly keepsAdoptable: boolean;
-  /** Set if no other node can run the instances, so that they need not wait for replacements. */
-  readonly isLastNode?: boolean;
-}
-
 /** A task's code sees a drain as a shutdown. */
 const toStopReason = (cause: StopReason | 'drain'): StopReason =>
   cause === 'drain' ? 'shutdown' : cause;
@@ -91,6 +79,7 @@ export class Attempts {
   readonly counts = new AttemptCounts();
   readonly resultCache = new ResultCache();
   readonly prefetched: PrefetchedAttempts;
+  readonly shutdown: Shutdown;
   /** The slots that all attempts take up, including the attempts that are waiting to start. */
   #usedSlots = 0;
   readonly #options: AttemptsOptions & LaunchOptions;
@@ -106,15 +95,7 @@ export class Attempts {
    */
   readonly #reservedRateGuard = new RateGuard();
   readonly #deviceQueue: DeviceQueue;
-  readonly #idleWaiters: (() => void)[] = [];
-  /** The upper limit of the time that an attempt gets to stop. `close` lowers it. */
-  #maxGraceMs = Number.POSITIVE_INFINITY;
-  #closed = false;
-  /** Whether close() leaves adoptable attempts running. */
-  #keepsAdoptable = false;
-  /** Whether close() is still draining tasks, and is not waiting for instances yet. */
-  #drainsOnlyTasks = false;
-  #maxShutdownDelayMs = Number.POSITIVE_INFINITY;
+  readonly #timeouts: Timeouts;
 
   constructor(options: AttemptsOptions) {
     this.#options = {
@@ -122,7 +103,7 @@ export class Attempts {
       resultCache: this.resultCache,
       sentFiles: new SentFiles(options.resultSource),
       rateGuard: this.#rateGuard,
-      resetTimeout: (epoch, next) => this.#resetTimeout(epoch, next),
+      resetTimeout: (epoch, next) => this.#timeouts.reset(this.#byEpoch.get(epoch), next),
     };
     this.#outbox = options.outbox;
     this.#clock = options.clock;
@@ -141,8 +122,15 @@ export class Attempts {
         // Set a stop reason, so that the attempt does not start if its reservation becomes ready.
         attempt.stopReason = 'shutdown';
         this.#releaseUnstarted(attempt, HANDED_BACK);
-        this.#wakeIfIdle();
+        this.shutdown.wakeIfIdle();
       },
+    });
+    this.#timeouts = new Timeouts(options.clock, (epoch, cause) => this.stop(epoch, cause));
+    this.shutdown = new Shutdown(this.#byEpoch, {
+      ...this.#options,
+      deviceQueue: this.#deviceQueue,
+      prefetched: this.prefetched,
+      stop: (epoch, reason) => this.stop(epoch, reason),
     });
   }
 
@@ -199,7 +187,7 @@ export class Attempts {
   /** `adopted` is given if an earlier process of the worker has started the attempt's container. */
   start(assignment: Assignment, adopted: AdoptedAttempt | null = null): void {
     if (this.#byEpoch.has(assignment.epoch)) return;
-    if (this.#closed) {
+    if (this.shutdown.hasBegun) {
       const outcome = stoppedOutcome('shutdown', 0);
       this.#report(assignment, adopted === null ? asUnstarted(outcome) : outcome);
       return;
@@ -231,7 +219,7 @@ export class Attempts {
    * other. The cause `drain` releases the task like `shutdown`, but the worker stays, and so it
    * still waits for code that outlives the stop timeout.
    */
-  stop(epoch: number, cause: StopReason | 'drain', maxGraceMs = this.#maxGraceMs): void {
+  stop(epoch: number, cause: StopReason | 'drain', maxGraceMs = this.shutdown.maxGraceMs): void {
     const reason = toStopReason(cause);
     const attempt = this.#byEpoch.get(epoch);
     if (attempt === undefined) return;
@@ -252,8 +240,8 @@ export class Attempts {
 
     const graceMs = Math.min(assignment.stopTimeout, maxGraceMs);
     if (run instanceof InstanceAttempt)
-      run.unlistAndStop(reason, graceMs, this.#maxShutdownDelayMs);
-    else run.stop(reason, graceMs, this.#closed);
+      run.unlistAndStop(reason, graceMs, this.shutdown.maxShutdownDelayMs);
+    else run.stop(reason, graceMs, this.shutdown.hasBegun);
     attempt.resultRequests?.abort();
   }
 
@@ -277,7 +265,7 @@ export class Attempts {
       if (attempt.successor !== null) this.#begin(attempt.successor);
       this.#deviceQueue.serve();
     }
-    this.#wakeIfIdle();
+    this.shutdown.wakeIfIdle();
   }
 
   /** Returns a prefetched attempt to the cluster. An attempt that has started keeps running. */
@@ -312,71 +300,6 @@ export class Attempts {
     this.#outbox.end({ taskId, epoch, state, result: toReportedResult(result), ...hints }, bytes);
   }
 
-  /**
-   * Stops starting attempts, and waits up to `drainMs` for the running attempts to finish. Those
-   * that remain are then stopped, with a grace period of at most `graceMs`.
-   */
-  async close(reason: 'shutdown' | 'superseded', options: CloseOptions): Promise<void> {
-    const { graceMs, drainMs = 0, keepsAdoptable, isLastNode = false } = options;
-    this.#closed = true;
-    this.#deviceQueue.close();
-    this.#keepsAdoptable = keepsAdoptable;
-    this.#drainsOnlyTasks = isLastNode;
-
-    this.#beginDrain(reason);
-    if (drainMs > 0 && !this.#isIdle) await waitAtMost(this.#clock, drainMs, this.#waitUntilIdle());
-    this.warnOfInterruption(this.#byEpoch.keys(), drainMs);
-
-    this.#drainsOnlyTasks = false;
-    this.#maxGraceMs = graceMs;
-    this.#maxShutdownDelayMs = isLastNode ? 0 : graceMs;
-    if (drainMs > 0 && !isLastNode) await this.#stopTasksAndAwaitReplacements(reason);
-    for (const [epoch, attempt] of [...this.#byEpoch]) {
-      if (!this.#isKept(attempt)) this.stop(epoch, reason);
-    }
-    await this.#waitUntilIdle();
-  }
-
-  /** Ends the attempts that are still waiting, and tells the running handlers of the close. */
-  #beginDrain(reason: StopReason): void {
-    if (reason === 'shutdown') this.prefetched.handBackAll();
-    for (const [epoch, { run }] of [...this.#byEpoch]) {
-      if (run === null) this.stop(epoch, reason);
-    }
-
-    for (const attempt of this.#byEpoch.values()) {
-      if (attempt.assignment.run.type === 'handler')
-        openHistory(attempt, this.#options).onWorkerClosing();
-    }
-    if (reason === 'shutdown') this.#options.executors.handler?.drain?.();
-  }
-
-  /** Warns that tasks will be interrupted. Call it after a drain, before stopping what is left. */
-  warnOfInterruption(epochs: Iterable<number>, drainMs: number): void {
-    const tasks = [...epochs]
-      .flatMap((epoch) => this.#byEpoch.get(epoch) ?? [])
-      .filter(({ assignment, isStopping }) => assignment.instance === undefined && !isStopping);
-    if (drainMs === 0 || tasks.length === 0) return;
-    this.#options.logger.log(
-      'warn',
-      `tasks that did not finish within ${drainMs} ms are interrupted: to wait longer, raise the timeout of close(), or --drain-timeout`,
-      { tasks: tasks.length },
-    );
-  }
-
-  /**
-   * Stops the tasks, and waits for the instances to be replaced on other nodes. All instances keep
-   * running until then, because an instance that awaits its replacement may need the others.
-   */
-  async #stopTasksAndAwaitReplacements(reason: StopReason): Promise<void> {
-    let hasInstance = false;
-    for (const [epoch, attempt] of [...this.#byEpoch]) {
-      if (attempt.assignment.instance === undefined) this.stop(epoch, reason);
-      else if (!attempt.isStopping && !this.#isKept(attempt)) hasInstance = true;
-    }
-    if (hasInstance) await this.#options.replacements.run(this.#waitUntilIdle());
-  }
-
   /** Lists the names of the volumes that the attempts use. */
   listVolumes(): string[] {
     return [...this.#byEpoch.values()]
@@ -384,7 +307,7 @@ export class Attempts {
       .map(({ name }) => name);
   }
 
-  /** Stops watching the attempts that close() has left running. */
+  /** Stops watching the attempts that the shutdown has left running. */
   detach(): void {
     for (const { run, assignment } of this.#byEpoch.values()) {
       run?.detach?.();
@@ -423,27 +346,6 @@ export class Attempts {
         this.#report(assignment, outcome, holdsLease);
       }
     }
-  }
-
-  /** Whether `close` leaves this attempt running, for the worker's next process to adopt. */
-  #isKept(attempt: Attempt): boolean {
-    return this.#keepsAdoptable && attempt.isAdoptable;
-  }
-
-  /** Whether close() has nothing to wait for. */
-  get #isIdle(): boolean {
-    for (const attempt of this.#byEpoch.values()) {
-      if (this.#drainsOnlyTasks && attempt.run instanceof InstanceAttempt) continue;
-      if (!this.#isKept(attempt)) return false;
-    }
-    return true;
-  }
-
-  #waitUntilIdle(): Promise<void> {
-    if (this.#isIdle) return Promise.resolve();
-    return new Promise((resolve) => {
-      this.#idleWaiters.push(resolve);
-    });
   }
 
   #begin(attempt: Attempt): void {
@@ -556,27 +458,11 @@ export class Attempts {
     starting.handOver(attempt.run);
 
     // PERF: most tasks have no timeout, and need no timer.
-    if (timeout > 0) this.#startTimeout(attempt, timeout - attempt.ranBeforeMs);
+    if (timeout > 0) this.#timeouts.start(attempt, timeout - attempt.ranBeforeMs);
     void attempt.run.done.then(
       (outcome) => this.#onFinished(attempt, outcome),
       (error) => this.#onFinished(attempt, executorFailure(attempt, error)),
     );
-  }
-
-  #startTimeout(attempt: Attempt, ms: number): void {
-    attempt.timeoutTimer = this.#clock.after(ms, () =>
-      // If the task has had to wait because the cluster was full, the timeout is not its fault.
-      // Release it, so that it does not lose an attempt.
-      this.stop(attempt.assignment.epoch, attempt.history?.hasWaitedForRoom ? 'drain' : 'timeout'),
-    );
-  }
-
-  /** Cancels the timeout of an attempt. If `next` is 'running', the whole timeout begins again. */
-  #resetTimeout(epoch: number, next: 'paused' | 'running'): void {
-    const attempt = this.#byEpoch.get(epoch);
-    if (!attempt?.timeoutTimer || attempt.isStopping) return;
-    attempt.timeoutTimer.cancel();
-    if (next === 'running') this.#startTimeout(attempt, attempt.assignment.timeout);
   }
 
   #onFinished(attempt: Attempt, unmasked: ExecutionOutcome): void {
@@ -638,7 +524,7 @@ export class Attempts {
 
     if (successor !== null) this.#begin(successor);
     this.#deviceQueue.serve();
-    this.#wakeIfIdle();
+    this.shutdown.wakeIfIdle();
   }
 
   #logHandlerFailure(assignment: Assignment, { state, result }: ExecutionOutcome): void {
@@ -658,11 +544,5 @@ export class Attempts {
     const item = toOutcomeItem(assignment, outcome, holdsLease, ranMs);
     this.#outbox.end(item, outcome.bytes, this.#options.events.prepare(assignment, outcome));
     return item;
-  }
-
-  #wakeIfIdle(): void {
-    if (this.#idleWaiters.length > 0 && this.#isIdle) {
-      for (const resolve of this.#idleWaiters.splice(0)) resolve();
-    }
   }
 }

@@ -147,7 +147,7 @@ t.test(
   'instanceof works between the copies of the package in a worker and its handlers',
   async (t) => {
     // The query makes Node.js load the module a second time.
-    const url = new URL('../../../../../../src/worker/executors/errors.ts?copy', import.meta.url);
+    const url = new URL('../../../../src/worker/executors/errors.ts?copy', import.meta.url);
     const copy = await import(url.href);
     const stopped = new StoppedError('cancelled', 'cancelled');
 

@@ -307,8 +307,9 @@ async function openDatabase(
     const cause = error instanceof Error && error.cause instanceof Error ? error.cause : error;
     const code = cause instanceof Error && 'code' in cause ? cause.code : null;
     if (code === 'LEVEL_LOCKED') throw lockedError(directory.path, { cause: error });
+    // The text contains the user's path, so only its end can be trusted.
     const text = formatErrorChain(error);
-    if (code === 'LEVEL_CORRUPTION' || /corrupt|does not exist|missing files|CURRENT/i.test(text))
+    if (code === 'LEVEL_CORRUPTION' || text.endsWith('does not exist (create_if_missing is false)'))
       throw damaged(`The database in ${directory.path} does not open: ${text}`, error);
     throw openFailed(directory.path, cause);
   }

@@ -502,7 +502,8 @@ class Engine implements Storage {
 
   #recordFailure(description: string, cause: unknown): StorageError {
     const reason = formatErrorChain(cause);
-    const advice = /too many open files/i.test(reason)
+    // Node.js begins a message with its code, and LevelDB ends it with the reason.
+    const advice = /^E[MN]FILE: |: Too many open files( in system)?$/.test(reason)
       ? 'Raise the limit of open files (ulimit -n)'
       : 'Repair the disk or free space';
     this.#failure ??= new StorageError(

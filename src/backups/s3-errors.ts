@@ -68,7 +68,8 @@ export function explainStoreError(
   const skewMs = nowMs - Date.parse(response.headers['date'] ?? '');
   const isSkewed = Math.abs(skewMs) > MAX_SKEW_MS;
   const clockAdvice = `a clock is wrong: this machine has ${new Date(nowMs).toUTCString()}, but ${store} has ${response.headers['date'] ?? 'another time'}. Correct the clock`;
-  if (name === 'RequestTimeTooSkewed' || (isSkewed && /\bdate\b/i.test(message)))
+  const withoutResource = message.replace(/arn:\S+/g, '');
+  if (name === 'RequestTimeTooSkewed' || (isSkewed && /\bdate\b/i.test(withoutResource)))
     return misconfigured(clockAdvice);
 
   if (WRONG_REGION_CODES.includes(name)) {

@@ -111,7 +111,7 @@ function addSuggestion(command: Command, message: string, errorCode: string | un
   const names = command.commands.map((child) => child.name());
   const suggestion = formatUnknownCommand(arg, names);
   const takesArguments = command.registeredArguments.length > 0;
-  const resemblesSubcommand = suggestion.includes('Did you mean');
+  const resemblesSubcommand = suggestion.endsWith('?)');
   if (!takesArguments || resemblesSubcommand) return suggestion;
 
   // The word may have been meant as an argument, so commander's complaint stays.

@@ -39,7 +39,7 @@ import { POLL_MS } from './machines/health.ts';
 import { Host } from './machines/host.ts';
 import { planProbes, probePorts } from './machines/ports.ts';
 import { toReached } from './machines/provision.ts';
-import { connect } from './machines/shell.ts';
+import { connect, hasLackedAnswer } from './machines/shell.ts';
 import { describeInterruptions, describeStep } from './plan/describe.ts';
 import {
   type ClusterFacts,
@@ -237,8 +237,7 @@ async function connectAll(machines: readonly Machine[], tempDir: string) {
   for (const [index, machine] of machines.entries()) {
     let shellOrError = attempts[index] as (typeof attempts)[number];
     // Questions about a host key or a password would be mixed up, so they come one at a time.
-    const needsAnswer =
-      typeof shellOrError === 'string' && /verification failed|denied/.test(shellOrError);
+    const needsAnswer = typeof shellOrError === 'string' && hasLackedAnswer(shellOrError);
     if (needsAnswer && process.stdin.isTTY) shellOrError = await open(index, { mayAsk: true });
 
     if (typeof shellOrError === 'string') unreached.push({ ...machine, reason: shellOrError });

@@ -60,7 +60,8 @@ const neverReachable = (permanent: Problem): Unreachable => ({
 });
 
 /** The errors of OpenSSL when a server answers a TLS handshake with plain HTTP. */
-const PLAINTEXT_RESPONSE = /wrong version number|packet length too long|http request/i;
+const PLAINTEXT_RESPONSE =
+  /SSL routines:\w*:(wrong version number|packet length too long|http request)/i;
 /** The codes of OpenSSL for a certificate of an unknown CA. */
 const UNKNOWN_CA_CODES: ReadonlySet<string> = new Set([
   'SELF_SIGNED_CERT_IN_CHAIN',

@@ -1,5 +1,10 @@
 import type { SerializedError, StackFrame } from '../../model/task.ts';
-import { formatFrame, listErrors, type RelatedError } from '../../model/tasks/error-text.ts';
+import {
+  formatFrame,
+  listErrors,
+  mentions,
+  type RelatedError,
+} from '../../model/tasks/error-text.ts';
 import { pluralize } from '../../model/text/counts.ts';
 
 const RELATIONS = { thrown: '', cause: 'Caused by', member: 'Including' } as const;
@@ -25,7 +30,7 @@ export function ErrorView({
     <div class="error-view">
       <p class="message">
         {thrown.title}
-        {code !== null && !thrown.title.includes(String(code)) && <code>{code}</code>}
+        {code !== null && !mentions(thrown.title, code) && <code>{code}</code>}
       </p>
       {related.map((relatedError, index) => (
         <p key={index} class="related">

@@ -183,6 +183,10 @@ export async function connect(
   return failure ?? shell;
 }
 
+/** Whether `connect` has failed because it was not allowed to ask for a host key or a password. */
+export const hasLackedAnswer = (failure: string): boolean =>
+  /verification failed|(permission|access) denied/i.test(failure);
+
 /** The last lines of stderr, which hold the reason. */
 export function summarize({ code, stderr }: Ended): string {
   if (stderr.includes('REMOTE HOST IDENTIFICATION HAS CHANGED'))

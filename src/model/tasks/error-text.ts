@@ -49,12 +49,14 @@ export function formatFrame({ functionName, file, line, column }: StackFrame): s
   return functionName === '' ? location : `${functionName} (${location})`;
 }
 
+/** Whether the text has this code as a word. The path in "GET /orders/404 failed" does not count. */
+export const mentions = (text: string, code: string | number): boolean =>
+  text.split(/[^\w/-]+/).includes(String(code));
+
 /** The name and message, followed by the HTTP status unless the message has that already. */
 export function formatTitle({ name, message, status }: SerializedError): string {
   const title = [name, message].filter((part) => part !== '').join(': ');
-  return status === undefined || message.includes(String(status))
-    ? title
-    : `${title} (status ${status})`;
+  return status === undefined || mentions(message, status) ? title : `${title} (status ${status})`;
 }
 
 /** The words that `formatErrorChain` writes between the fields of an error. */

@@ -17,7 +17,7 @@ const getEnvironment = () => ({ PATH: process.env['PATH'], LC_ALL: 'C' });
 const FILE_CHANGED = [
   /^g?tar: \.\/.+: .*: (No such file or directory|Not a directory|Too many levels of symbolic links)$/,
   /^g?tar: \.\/.+: Cannot readlink: Invalid argument$/,
-  /^g?tar: \.\/.+: File (removed before we read it|shrank by .*)$/,
+  /^g?tar: \.\/.+: File (removed before we read it|shrank by \d+ bytes?; padding with zeros)$/,
   /^g?tar: \..*: file changed as we read it$/,
 ];
 const SUMMARY = /^g?tar: Exiting with failure status due to previous errors$/;

@@ -55,6 +55,7 @@ t.test('wrong usage and an unreachable cluster', async (t) => {
     [['drain', 'nodes', 'n1'], /: unknown command 'drain' \(Did you mean quorate nodes\?\)\n$/],
     [['workflows', 'logs', 'w'], /: unknown command 'logs' \(Did you mean quorate logs\?\)\n$/],
     [['nodes', 'n1', 'n2'], /^error \[usage\]: too many arguments/],
+    [['nodes', 'Did you mean', 'n2'], /^error \[usage\]: too many arguments/],
     [
       ['schedules', 'remove', 'nightly'],
       /^error \[usage\]: unknown command 'remove' \(Did you mean delete\?\)\n$/,

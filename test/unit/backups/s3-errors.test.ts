@@ -51,6 +51,8 @@ t.test("an error has the store's words, and advice that fits them", async (t) =>
     [503, 'SlowDown', 'Reduce your rate', /status 503 SlowDown: Reduce your rate/],
     [403, 'AccessDenied', 'Access Denied', /Give the key that permission/],
     [403, 'AccessDenied', 'Access Denied', /Access Denied.*a clock is wrong/, 1_200_000],
+    [403, 'AccessDenied', 'Date is too old', /^a clock is wrong/, 1_200_000],
+    [403, 'AccessDenied', 'No right to arn:aws:s3:::b/date=1/key', /No right to/, 1_200_000],
   ] as const) {
     answer = { status, body: toXml(code, words), aheadMs };
     await t.rejects(store.put('key', toPart('data')), { message }, code);

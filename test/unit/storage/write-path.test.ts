@@ -126,6 +126,23 @@ t.test(
   },
 );
 
+t.test('the advice after a failed write follows the reason, and not the path', async (t) => {
+  for (const [reason, advice] of [
+    ["EMFILE: too many open files, open '/data/position'", /ulimit -n/],
+    ['IO error: /data/db/000005.log: Too many open files', /ulimit -n/],
+    ['IO error: /too many open files/db/000005.log: No space left on device', /free space/],
+  ] as const) {
+    const storage = await openLevelStorage({ ...OPTIONS, directory: t.testdir() });
+    await storage.write(batch({ hardState: hard(1, 1, 0), entries: run(1, 1, 1) }));
+    const { restore } = t.capture(PositionFile.prototype, 'writeNote', () => {
+      throw new Error(reason);
+    });
+    await t.rejects(storage.write(batch({ entries: run(2, 2, 1) })), { message: advice });
+    restore();
+    await storage.close();
+  }
+});
+
 t.test(
   'a device that throws instead of rejecting counts as failed, and nothing more is written',
   async (t) => {

@@ -43,7 +43,7 @@ import { startContainerCommand } from './command.ts';
 import { ContainerMeter } from './container-meter.ts';
 import { ContainerSetup } from './container-setup.ts';
 import type { AttemptContext } from './context.ts';
-import { DockerApiError, DockerUnavailableError } from './engine/errors.ts';
+import { DockerApiError, DockerUnavailableError, engineSays } from './engine/errors.ts';
 import { toErrorOutcome } from './exits/error-outcome.ts';
 import { SIGKILL_EXIT_CODE, toExitOutcome } from './exits/exit-outcome.ts';
 import { countMachineOomKills } from './exits/oom-kills.ts';
@@ -538,7 +538,7 @@ export class ContainerAttempt implements RunningAttempt {
       // such exec" means that the daemon has restarted, and has forgotten the running commands.
       const isEngineToBlame = signal.aborted
         ? this.#context.isEngineSilent()
-        : error instanceof DockerUnavailableError || /no such exec/i.test(error.message);
+        : error instanceof DockerUnavailableError || engineSays(error, /no such exec/i);
       throw isEngineToBlame ? new CheckNotRunError(error.message) : error;
     });
   }

@@ -25,7 +25,7 @@ import { writeResults } from '../results.ts';
 import type { AttemptContext } from './context.ts';
 import { buildCreateRequest } from './create-request.ts';
 import { ORIGINAL_IMAGE_LABEL } from './engine/containers.ts';
-import { DockerApiError } from './engine/errors.ts';
+import { DockerApiError, engineSays } from './engine/errors.ts';
 import { NETWORK_NOT_FOUND } from './exits/error-outcome.ts';
 import { pullImage } from './images/pull.ts';
 import { refuseUncoveredVolumes } from './images/uncovered-volumes.ts';
@@ -188,7 +188,7 @@ export class ContainerSetup {
       if (!(error instanceof DockerApiError)) throw error;
 
       // Podman reports a name conflict with status 500 instead of 409.
-      if (error.status === 409 || /name is already in use/.test(error.message))
+      if (error.status === 409 || engineSays(error, /name is already in use/))
         return this.#reuseOrRemoveExisting(error);
 
       await this.#repairOrThrow(error, run);
@@ -237,7 +237,7 @@ export class ContainerSetup {
 
   /** Removes the cause of a failed creation, if that is a missing log driver or image. */
   async #repairOrThrow(error: DockerApiError, run: ContainerRun): Promise<void> {
-    const lacksLogDriver = this.#logConfig === LOG_CONFIG && /log driver/i.test(error.message);
+    const lacksLogDriver = this.#logConfig === LOG_CONFIG && engineSays(error, /log driver/i);
     if (lacksLogDriver) {
       this.#logConfig = FALLBACK_LOG_CONFIG;
       return;
@@ -289,7 +289,7 @@ export class ContainerSetup {
       try {
         return await call();
       } catch (error) {
-        const isLost = error instanceof DockerApiError && NETWORK_NOT_FOUND.test(error.message);
+        const isLost = error instanceof DockerApiError && engineSays(error, NETWORK_NOT_FOUND);
         if (network === null || !isLost || losses === MAX_NETWORK_LOSSES) throw error;
         await network.prepare();
       }

@@ -14,6 +14,7 @@ import { Managers } from '../../../../src/client/managers/find-leader.ts';
 import { QuorateClient } from '../../../../src/client/quorate-client.ts';
 import { createHttpTransport } from '../../../../src/client/transport/http-call.ts';
 import { encodeTarget } from '../../../../src/client/transport/request.ts';
+import { toSocketAddress } from '../../../../src/client/transport/unix-socket.ts';
 import { newToken } from '../../../../src/manager/keys/token.ts';
 import { problem } from '../../../../src/protocol/errors.ts';
 import { systemRandom } from '../../../../src/shared/random.ts';
@@ -28,6 +29,15 @@ t.setTimeout(300_000);
 const leaderInput = { params: {}, query: {}, body: null } as const;
 const nodeInput = { params: { id: 'n' }, query: {}, body: null } as const;
 const PATIENT = { timeoutMs: PATIENCE_MS };
+
+t.test("a socket's path does not pass for an error of TLS", async (t) => {
+  const call = (address: string) =>
+    openTransport(t).call(address, 'getLeader', leaderInput, PATIENT);
+  t.match(await call(toSocketAddress('/missing/http request/socket')), { reason: /ENOENT/ });
+
+  const plain = await listen(t, () => {});
+  t.match(await call(plain.address.replace('http:', 'https:')), { reason: /does not use TLS/ });
+});
 
 t.test('the URL of a call is built from the route table, and encoded', async (t) => {
   t.equal(

@@ -1,7 +1,11 @@
 /** How a thrown error is turned into structured fields, and how those fields are shown as text. */
 
 import { splitReport } from '../../../../src/manager/api/handlers/nodes/reports.ts';
-import { formatErrorChain, summarizeError } from '../../../../src/model/tasks/error-text.ts';
+import {
+  formatErrorChain,
+  formatTitle,
+  summarizeError,
+} from '../../../../src/model/tasks/error-text.ts';
 import { parseStack } from '../../../../src/shared/v8-stack.ts';
 import { describeThrown } from '../../../../src/worker/executors/describe-thrown.ts';
 import { errorToOutcome } from '../../../../src/worker/executors/errors.ts';
@@ -127,4 +131,11 @@ t.test('the worker limits the size of errors, and so does the manager', async (t
   const frame = { functionName: 'f'.repeat(2000), file: '', line: 1, column: 1, isUser: true };
   const error = { name: 'Error', message: 'no', code: null };
   t.same(store([{ ...error, frames: Array(256).fill(frame) }]), [error]);
+});
+
+t.test('a title shows the status, unless the message has it as a word', async (t) => {
+  const toTitle = (message: string) => formatTitle({ name: '', message, status: 500 });
+  t.equal(toTitle('failed with HTTP 500.'), 'failed with HTTP 500.');
+  for (const message of ['GET /orders/500 failed', 'no order 15003', 'no product x-500'])
+    t.equal(toTitle(message), `${message} (status 500)`);
 });

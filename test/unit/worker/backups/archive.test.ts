@@ -60,6 +60,27 @@ t.test('even a live archive fails if tar cannot read the volume', { skip }, asyn
   });
 });
 
+t.test("a file's name does not make an error look like a change", { skip }, async (t) => {
+  const { pathOf, context } = prepare(t);
+  // Root can read every file, so a script imitates tar.
+  const complaint = 'tar: ./a: File shrank by 1: Cannot open: Input/output error';
+  const script = `#!/bin/sh\n[ $1 = --version ] && echo GNU tar && exit\necho '${complaint}' >&2; exit 2`;
+  fs.writeFileSync(pathOf('outside', 'tar'), script, { mode: 0o755 });
+  t.intercept(process, 'env', { value: { ...process.env, PATH: pathOf('outside') } });
+
+  await t.rejects(buffer(readArchive(context, pathOf('data'), true)), {
+    message: 'tar has failed: Input/output error',
+  });
+});
+
+t.test('a file may shrink during a live backup', { skip }, async (t) => {
+  const { pathOf, context } = prepare(t);
+  fs.writeFileSync(pathOf('data', 'log'), Buffer.alloc(4 << 20, 1));
+  for await (const _chunk of readArchive(context, pathOf('data'), true))
+    fs.truncateSync(pathOf('data', 'log'));
+  t.match(context.privateOutput.result().output, /File shrank by/);
+});
+
 t.test('a volume that disappears during its backup is not saved', { skip }, async (t) => {
   const steps: string[] = [];
   const recipient = toRecipient(createRecoveryKey().publicKey);

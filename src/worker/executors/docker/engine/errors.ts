@@ -12,6 +12,13 @@ export class DockerApiError extends Error {
   }
 }
 
+/**
+ * Whether the engine's own words in an error match the pattern. The engines have no error codes, and
+ * their messages repeat the user's commands and paths, which may say anything.
+ */
+export const engineSays = ({ message }: Pick<Error, 'message'>, pattern: RegExp): boolean =>
+  pattern.test(message.replace(/"(\\.|[^"\\])*"|`.*?`|(?<= )\.{0,2}\/.*?(?=: |$)/gm, '""'));
+
 /** The engine did not respond. It may have carried out the call all the same. */
 export class DockerUnavailableError extends Error {}
 

@@ -10,9 +10,10 @@ import { type EngineConnection, forEachLine, LIBPOD, NO_TIMEOUT } from './connec
 import { ORIGINAL_IMAGE_LABEL } from './containers.ts';
 import { DockerApiError, ignoreStatus } from './errors.ts';
 
-const MISSING_IMAGE = /not found|unknown|denied|does not exist/i;
+/** The message repeats the image's name, so a word must not be part of `acme/unknown-faces:1`. */
+const MISSING_IMAGE = /not found|does not exist|(?<![\w./:-])(unknown|denied)(?![\w/@-]|[.:]\w)/i;
 /** containerd adds the word `unknown` to a status such as `503 Service Unavailable`. */
-const REGISTRY_OUTAGE = /\b(408|429|5\d\d) [A-Z]|toomanyrequests/;
+const REGISTRY_OUTAGE = /\b(408|429|5\d\d) [A-Z]|toomanyrequests: /;
 
 export class ImageCalls {
   readonly #engine: EngineConnection;

@@ -3,7 +3,7 @@ import { codedFailure, type ExecutionOutcome, failure } from '../../executor.ts'
 import type { AttemptOutput } from '../../output.ts';
 import { isResultPurged } from '../../results.ts';
 import type { DockerClient } from '../client.ts';
-import { DockerApiError } from '../engine/errors.ts';
+import { DockerApiError, engineSays } from '../engine/errors.ts';
 import { isSha256 } from '../images/image.ts';
 import { ImagePullError } from '../images/pull.ts';
 import { PolicyError } from '../policy.ts';
@@ -40,12 +40,12 @@ export async function toErrorOutcome(
   return failure(`the container could not be run: ${error.message}`);
 }
 
-/** The engines have no error codes, so the cause is recognized by its message. */
 async function explainApiError(
-  { status, message }: DockerApiError,
+  error: DockerApiError,
   { docker, id, image, output }: RejectedAttempt,
 ): Promise<ExecutionOutcome> {
-  if (/no such image/i.test(message))
+  const { status, message } = error;
+  if (engineSays(error, /no such image/i))
     return codedFailure(
       'imageNotFound',
       isSha256(image)
@@ -53,30 +53,30 @@ async function explainApiError(
         : `image ${image} is not on this node, and the task does not allow pulling it`,
       { nonRetryable: true },
     );
-  if (/no such container/i.test(message))
+  if (engineSays(error, /no such container/i))
     return codedFailure(
       'containerRemoved',
       'the container was removed from outside while its task ran',
       output.result(),
     );
-  if (/bind source path does not exist/i.test(message))
+  if (engineSays(error, /bind source path does not exist/i))
     return codedFailure(
       'mountMissing',
       `a file or directory to mount does not exist on this node: ${message}`,
     );
-  if (NETWORK_NOT_FOUND.test(message))
+  if (engineSays(error, NETWORK_NOT_FOUND))
     return codedFailure(
       'networkMissing',
       `the container engine of this node has no such network: ${message}`,
     );
-  if (/cannot assign requested address/i.test(message))
+  if (engineSays(error, /cannot assign requested address/i))
     return codedFailure(
       'containerNotStarted',
       `the advertised address is not one of this machine: start its worker with --bind-address (${message})`,
     );
 
   const isAboutProgram =
-    status === 400 || /executable|exec format|permission denied/i.test(message);
+    status === 400 || engineSays(error, /executable|exec format|permission denied/i);
   const exitCode = isAboutProgram ? await findStartExitCode(docker, id) : null;
   return codedFailure(
     'containerNotStarted',

@@ -20,6 +20,7 @@ import type { Clock } from '../../../../shared/clock.ts';
 import type { Logger } from '../../../../shared/logger.ts';
 import type { ImageDetails } from '../api-types.ts';
 import type { DockerClient } from '../client.ts';
+import { engineSays } from '../engine/errors.ts';
 import type { ImageAdvisor } from './advisor.ts';
 import { findDigest } from './image.ts';
 import { keepBuild } from './kept-builds.ts';
@@ -208,7 +209,7 @@ export class PulledImages {
         if (this.withoutSpace === name) this.#setWithoutSpace(null);
         return result;
       } catch (error) {
-        if (!(error instanceof Error && NO_SPACE.test(error.message))) throw error;
+        if (!(error instanceof Error && engineSays(error, NO_SPACE))) throw error;
 
         const { unneeded, older } = await this.#listRemovable();
         for (const image of [...unneeded, ...older]) {

@@ -18,7 +18,7 @@ import { posix } from 'node:path';
 import { type NewEntry, packArchive } from '../../../../shared/tar.ts';
 import type { DockerClient } from '../client.ts';
 import { ORIGINAL_IMAGE_LABEL } from '../engine/containers.ts';
-import { DockerApiError } from '../engine/errors.ts';
+import { DockerApiError, engineSays } from '../engine/errors.ts';
 import { readEntry } from '../images/executables.ts';
 import { listImageVolumes } from '../images/image.ts';
 
@@ -35,7 +35,7 @@ export interface CreateRequest {
 }
 
 export const isRefusedLink = (error: unknown): boolean =>
-  error instanceof DockerApiError && error.message.includes('path escapes from parent');
+  error instanceof DockerApiError && engineSays(error, /path escapes from parent/);
 
 /** Throws the engine's error if it cannot copy files to or from this container. */
 export async function checkCopying(docker: DockerClient, id: string): Promise<void> {

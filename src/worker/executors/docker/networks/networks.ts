@@ -36,7 +36,7 @@ export const NETWORK_LABEL = 'quorate.network';
  */
 const NAME = /^quorate-(.+)-[0-9a-f]{8}$/;
 /** How Docker, in two generations, and Podman say that no subnet is left. */
-const POOLS_EXHAUSTED = /non-overlapping|fully subnetted|could not find free subnet/i;
+const POOLS_EXHAUSTED = /non-overlapping IPv|fully subnetted|could not find free subnet/i;
 const MAX_CREATE_TRIES = 8;
 /** The limit for tries at which the engine reports no error, but no usable network appears. */
 const MAX_TRIES_WITHOUT_SUBNET = 2 * MAX_CREATE_TRIES;

@@ -47,6 +47,16 @@ t.test('a pull without space removes unneeded images, and then the oldest versio
   t.equal(list(), 'foreign:1 web:2 web:3 web:4 web:5 web:6');
 });
 
+t.test('a path in an error does not pass for a full disk', async (t) => {
+  const { images, list } = await fillDisk(8);
+  const error = new Error('bind source path does not exist: /logs/no space left on device');
+  await t.rejects(
+    images.withSpace('web:4', () => Promise.reject(error)),
+    { message: error.message },
+  );
+  t.equal(list(), 'foreign:1 job:1 web:1 web:2 web:3 web:4');
+});
+
 t.test('a low disk loses older versions only until it has space again', async (t) => {
   const roomy = await fillDisk(8);
   await roomy.images.removeOld();

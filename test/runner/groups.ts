@@ -29,7 +29,6 @@ const ISOLATED = [
   'test/unit/cli/lib/cluster-clock.test.ts',
   'test/unit/cluster/fields.test.ts',
   'test/integration/manager/access/teams.test.ts',
-  'test/integration/manager/access/token-rotation.test.ts',
   'test/unit/manager/api/access/proxy-port.slow.test.ts',
   'test/unit/shared/clock.test.ts',
 ];

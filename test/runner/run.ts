@@ -40,8 +40,6 @@ async function runGroup({ name, cases, files }: Group): Promise<TestEvent[]> {
   return events;
 }
 
-// tap's default limit of 30 s for a test is too short for slow machines.
-process.env['TAP_TIMEOUT'] ??= '400';
 // Each call of `run` adds listeners to the process.
 process.setMaxListeners(0);
 

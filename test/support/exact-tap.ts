@@ -10,6 +10,7 @@
  *
  * structure.test.ts forbids the other loose assertions.
  */
+import './tap-timeout.ts';
 import { Assertions } from '@tapjs/asserts';
 import { findMismatches } from './pattern.ts';
 

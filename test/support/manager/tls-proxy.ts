@@ -2,7 +2,7 @@ import { generateKeyPairSync } from 'node:crypto';
 import { once } from 'node:events';
 import { type AddressInfo, connect } from 'node:net';
 import { pipeline } from 'node:stream';
-import { createServer } from 'node:tls';
+import { createServer, getCACertificates, setDefaultCACertificates } from 'node:tls';
 import { createCa, issueCertificate } from '../../../src/manager/keys/certificates.ts';
 import { systemRandom } from '../../../src/shared/random.ts';
 import type { Test } from '../exact-tap.ts';
@@ -38,11 +38,14 @@ export async function startProxyWith(
   return `https://127.0.0.1:${(server.address() as AddressInfo).port}`;
 }
 
-/** A running process cannot add a system CA, so certificates are not checked until the test ends. */
+/**
+ * Starts such a proxy, and trusts its CA until the test ends. A variable of the environment would not
+ * reach the workers' connection thread if an earlier test has started that thread.
+ */
 export function startTlsProxy(t: Test, port: number): Promise<string> {
-  process.env['NODE_TLS_REJECT_UNAUTHORIZED'] = '0';
-  t.teardown(() => {
-    delete process.env['NODE_TLS_REJECT_UNAUTHORIZED'];
-  });
-  return startProxyWith(t, port, createServerCertificate());
+  const certificate = createServerCertificate();
+  const trusted = getCACertificates('default');
+  setDefaultCACertificates([certificate.ca]);
+  t.teardown(() => setDefaultCACertificates(trusted));
+  return startProxyWith(t, port, certificate);
 }

@@ -14,18 +14,10 @@ import type { RunningAttempt } from '../../../src/worker/executors/executor.ts';
 import { AttemptOutput } from '../../../src/worker/executors/output.ts';
 import type { Test } from '../exact-tap.ts';
 
-const remove = (path: string): void => rmSync(path, { recursive: true, force: true });
-
-// A worker's files can still change in the background after its test. The first deletion then leaves
-// some of them behind without an error.
-const folders: string[] = [];
-process.on('exit', () => folders.forEach(remove));
-
 /** A temporary directory that is deleted after the test. */
 export function folder(t: Test): string {
   const path = mkdtempSync(join(tmpdir(), 'quorate-exec-'));
-  folders.push(path);
-  t.teardown(() => remove(path));
+  t.teardown(() => rmSync(path, { recursive: true, force: true }));
   return path;
 }
 

@@ -16,6 +16,7 @@ import { Volumes } from '../../../../src/worker/volumes/volumes.ts';
 import t, { type Test } from '../../../support/exact-tap.ts';
 import { NEEDS_LINUX } from '../../../support/linux.ts';
 import { ManualClock } from '../../../support/manual-clock.ts';
+import { waitUntil } from '../../../support/wait.ts';
 import { assignment } from '../../../support/worker/helpers.ts';
 import { folder } from '../../../support/worker/programs.ts';
 
@@ -26,7 +27,11 @@ async function open(t: Test, path: string, { isSupervised = true } = {}) {
   const clock = new ManualClock();
   const volumes = new Volumes({ execUser: null, clock, logger: silentLogger, onChange() {} });
   await volumes.open(path, isSupervised);
-  t.teardown(() => volumes.close());
+  t.teardown(async () => {
+    // If `rmSync` races with the worker's own deletion, it leaves the folder behind without an error.
+    await waitUntil('the removal of deleted volumes', () => volumes.removals.list().length === 0);
+    await volumes.close();
+  });
   volumes.change({ create: [DB], delete: [] });
 
   const started: string[] = [];

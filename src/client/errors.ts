@@ -51,11 +51,10 @@ export class TasksRejectedError extends QuorateError {
     const error = first.error as NonNullable<SubmitResult['error']>;
     const { detail, path, reason = detail } = error;
 
-    const name = first.id || 'without an id';
-    const message = `${rejected.length} of ${results.length} tasks were rejected. The first, ${name}: ${detail}`;
+    const index = results.indexOf(first);
+    const message = `${rejected.length} of ${results.length} tasks were rejected. The first, at index ${index}: ${detail}`;
     // The path of an invalid field begins with the index of its task, such as `[3, 'timeout']`.
-    const field =
-      path === undefined ? undefined : { path: [results.indexOf(first), ...path], reason };
+    const field = path === undefined ? undefined : { path: [index, ...path], reason };
     super(toErrorCode(error), message, null, field);
     this.name = 'TasksRejectedError';
     this.results = results;

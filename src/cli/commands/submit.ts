@@ -5,6 +5,7 @@ import { v7 as uuidv7 } from 'uuid';
 import type { Client } from '../../client/client.ts';
 import { TasksRejectedError } from '../../client/errors.ts';
 import { pluralize } from '../../model/text/counts.ts';
+import { nameRefused } from '../../model/text/refused.ts';
 import { shell } from '../../model/text/shell.ts';
 import type { NdjsonLine } from '../../protocol/ndjson.ts';
 import type { WorkflowRequest } from '../../protocol/schemas/workflows.ts';
@@ -296,7 +297,9 @@ class FileSubmission {
     for (const [index, result] of results.entries()) {
       if (result.error !== null) {
         const { code, detail } = result.error;
-        const error = Object.assign(new Error(`${result.id}: ${detail}`), { code });
+        const name = nameRefused('task', result.id);
+        const message = detail.startsWith(name) ? detail : `${name}: ${detail}`;
+        const error = Object.assign(new Error(message), { code });
         this.#rejectLine(batch[index]?.number ?? 0, error);
         continue;
       }

@@ -11,6 +11,7 @@ import { EXPLICIT_LOST_ATTEMPTS } from '../../model/tasks/attempts.ts';
 import type { Compression } from '../../model/tasks/payload.ts';
 import { compressedBytes } from '../../model/tasks/payload-size.ts';
 import { withOptions } from '../../model/tasks/spec.ts';
+import { nameRefused } from '../../model/text/refused.ts';
 import { stringifyJson } from '../../model/util/json-numbers.ts';
 import { hasRule } from '../../model/versions.ts';
 import { MAX_WORKFLOW_BYTES } from '../../model/workflow.ts';
@@ -154,7 +155,8 @@ export function validateTask(
     const excess = deps.isTemplate
       ? describeLargeTask(deps.maxTaskBytes)
       : describeExcess(request, deps.maxTaskBytes);
-    if (excess !== null) return { code: 'bodyTooLarge', detail: `task ${id} ${excess}` };
+    if (excess !== null)
+      return { code: 'bodyTooLarge', detail: `${nameRefused('task', id)} ${excess}` };
   }
 
   const invalid =
@@ -232,7 +234,7 @@ const toRejection = (
   code: ErrorCode = 'invalidRequest',
 ): Rejection => ({
   code,
-  detail: `task ${id}: ${formatFieldProblem(field)}`,
+  detail: `${nameRefused('task', id)}: ${formatFieldProblem(field)}`,
   ...field,
 });
 

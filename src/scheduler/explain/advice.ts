@@ -205,6 +205,7 @@ function adviseOnNodeStates(verdicts: readonly Verdict[]): string[] {
     'nodeNotConnected',
     (id) => `Wait for the worker of node ${id} to connect again: ${suffices}.`,
   );
+  adviseOn('workerOutdated', (id) => `Upgrade the worker of node ${id}: ${suffices}.`);
   adviseOn(
     'nodeSlowed',
     (id) =>

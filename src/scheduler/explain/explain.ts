@@ -9,6 +9,8 @@
  */
 
 import { findWaitCause, type WaitCause } from '../../cluster/queries/queues/wait-causes.ts';
+import { needsNewerWorker } from '../../cluster/queries/steps/needed-release.ts';
+import { canEverRun } from '../../cluster/queries/volumes.ts';
 import { canEverFit } from '../../cluster/state/nodes/placement.ts';
 import type { ClusterState, TaskEntry } from '../../cluster/state/state.ts';
 import { queueOf } from '../../model/queue.ts';
@@ -30,7 +32,7 @@ import {
   explainSuspension,
 } from './explain-steps.ts';
 import { formatHolder } from './filters.ts';
-import { createCauseContext, scanNodes } from './pending-reason.ts';
+import { createCauseContext } from './pending-reason.ts';
 import { summarizePending } from './pending-summary.ts';
 import { summarizeState } from './state-summary.ts';
 import { judgeNodes, MAX_LISTED_NODES } from './verdicts.ts';
@@ -82,10 +84,19 @@ function explainState(state: ClusterState, task: Task, context: ExplainContext):
   };
 }
 
-/** The cause must match the verdicts, so it does not use the nodes of the scheduler's last pass. */
+/**
+ * The cause must match the verdicts. So it does not use the nodes of the scheduler's last pass, and it
+ * leaves out the workers that are too old for this task's steps, which the task's class cannot know.
+ */
 function findCause(state: ClusterState, task: TaskEntry, context: ExplainContext): WaitCause {
   const { nodes, nowMs } = createCauseContext(state, context.scheduler, context.nowMs);
-  const isFeasible = () => scanNodes(state, task.schedulingClass);
+  const isFeasible = () =>
+    state.nodes
+      .values()
+      .some(
+        (node) =>
+          canEverRun(state, node, task.schedulingClass) && !needsNewerWorker(state, task, node),
+      );
   return findWaitCause({ state, nodes: { ...nodes, isFeasible }, nowMs }, task);
 }
 

@@ -100,10 +100,15 @@ t.test('only a task with the new rules waits for a new worker', async (t) => {
   t.same(cluster.accepts(submit('c')).place(), { b: 'other', c: 'other' });
   t.same(cluster.one(assign('a', 'other'), 'assigned').epochs, [0]);
   t.match(JSON.stringify(explain(cluster.state, cluster.task('a'))), /workerOutdated.*0\.14\.0/);
+  t.match(explain(cluster.state, cluster.task('a')), {
+    pendingReason: 'noSuchNode',
+    unblock: [/^Upgrade the worker of node other/, /^Bring the worker of node n back/],
+  });
   t.notOk(hasUntriedNode(cluster.state, cluster.task('a')), 'no rejection may count on it');
 
   cluster.end('b', 'succeeded').end('c', 'succeeded');
   register('0.14.0');
+  t.equal(explain(cluster.state, cluster.task('a')).pendingReason, 'capacity');
   t.same(cluster.place(), { a: 'other' });
 });
 

@@ -182,7 +182,7 @@ t.test(
     await t.rejects(many, {
       name: 'TasksRejectedError',
       code: 'invalidRequest',
-      message: /^2 of 4 tasks were rejected\. The first, m2: task\.priority: expected/,
+      message: /^2 of 4 tasks were rejected\. The first, at index 1: task\.priority: expected/,
       results: [
         { id: 'm1', error: null },
         { id: 'm2', state: null, error: { code: 'invalidRequest' } },

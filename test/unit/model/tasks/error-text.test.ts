@@ -134,7 +134,7 @@ t.test('the worker limits the size of errors, and so does the manager', async (t
 });
 
 t.test('a title shows the status, unless the message has it as a word', async (t) => {
-  const toTitle = (message: string) => formatTitle({ name: '', message, status: 500 });
+  const toTitle = (message: string) => formatTitle({ name: '', message, code: null, status: 500 });
   t.equal(toTitle('failed with HTTP 500.'), 'failed with HTTP 500.');
   for (const message of ['GET /orders/500 failed', 'no order 15003', 'no product x-500'])
     t.equal(toTitle(message), `${message} (status 500)`);

@@ -163,3 +163,21 @@ t.test('schedules.run answers like submit', async (t) => {
   t.strictSame(await run(), { id: 's:manual-a', existing: false });
   t.strictSame(await run(), { id: 's:manual-a', existing: true });
 });
+
+t.test('a refusal names only an id that the caller has given', async (t) => {
+  const { client } = await start(t);
+  const task = { name: 'double', input: 1, timeout: '99999999999d' } as const;
+  const large = { name: 'parent', input: 'x'.repeat(2 << 20) } as const;
+  const member = { ...task, id: 'build' };
+
+  for (const [submit, message] of [
+    [() => client.submit(task), /^task: timeout: /],
+    [() => client.submit({ ...task, id: 'mine' }), /^task mine: timeout: /],
+    [() => client.submit(large), /^task is larger than /],
+    [() => client.submitMany([task]), /The first, at index 0: task: timeout: /],
+    [() => client.workflows.submit({ tasks: [member] }), /^task build: timeout: /],
+    [() => client.workflows.submit({ id: 'w', tasks: [member] }), /^task w:build: timeout: /],
+    [() => client.workflows.submit({ tasks: [member, member] }), /^workflow: tasks/],
+  ] as const)
+    await t.rejects(submit() as Promise<unknown>, { message });
+});

@@ -15,6 +15,7 @@ import { sortedKeys } from '../../../../model/options/types.ts';
 import type { Dependency, FullSpec, ParameterValues } from '../../../../model/task.ts';
 import type { Payload } from '../../../../model/tasks/payload.ts';
 import { withOptions } from '../../../../model/tasks/spec.ts';
+import { nameRefused } from '../../../../model/text/refused.ts';
 import {
   dependencyId,
   MAX_ARRAY_SIZE,
@@ -294,7 +295,7 @@ class WorkflowBuilder {
     if (totals.bytes > maxBytes)
       throw new QuorateError(
         'bodyTooLarge',
-        `workflow ${id} is larger than ${maxBytes} bytes: put the data elsewhere, or use an array`,
+        `${nameRefused('workflow', id)} is larger than ${maxBytes} bytes: put the data elsewhere, or use an array`,
       );
   }
 
@@ -328,7 +329,7 @@ class WorkflowBuilder {
   }
 
   #invalid(path: FieldPath, reason: string): QuorateError {
-    const detail = `workflow ${this.#options.id}: ${formatFieldProblem({ path, reason })}`;
+    const detail = `${nameRefused('workflow', this.#options.id)}: ${formatFieldProblem({ path, reason })}`;
     return new QuorateError('invalidRequest', detail, null, { path, reason });
   }
 }

@@ -56,6 +56,6 @@ t.test("a broken pull is not taken for a missing image, whatever the image's nam
   ] as const) {
     error = message;
     const pull = docker.images.pull('a:1', null, new AbortController().signal, () => {});
-    await t.rejects(pull, { status }, message);
+    await t.rejects(pull, { status, message });
   }
 });

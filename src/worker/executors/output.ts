@@ -53,21 +53,10 @@ export interface ReopenedStore {
   readonly writtenAt: WallTime;
 }
 
-/** The last part of a log that an earlier process of the worker has stored. */
-export interface StoredEnd {
-  readonly parts: readonly OutputPiece<Buffer>[];
-  /** Whether the parts begin with the first byte of the output. */
-  readonly isWhole: boolean;
-  /** The time of the last write. */
-  readonly writtenAt: WallTime;
-}
-
 /** Receives the output of an attempt as it arrives, after its secrets were masked. */
 export interface OutputCopy {
-  /**
-   * `position` is that of the chunk in the whole output. The chunk is valid only during the call.
-   */
-  write(stream: OutputStream, chunk: Uint8Array, time: WallTime, position: number): void;
+  /** The chunk is valid only during the call. */
+  write(stream: OutputStream, chunk: Uint8Array, time: WallTime): void;
   end(): void;
 }
 
@@ -136,15 +125,15 @@ export class AttemptOutput {
   }
 
   /**
-   * Continues the log that an earlier process of the worker has stored. Resolves with the end of
-   * that log, or with null if there is none or this process has written already. Never rejects.
+   * Continues the log that an earlier process of the worker has stored. Resolves with that log,
+   * or with null if there is none or this process has written already. Never rejects.
    */
-  async resumeStored(): Promise<StoredEnd | null> {
+  async resumeStored(): Promise<ReopenedStore | null> {
     if (this.#assignment === null || this.total > 0) return null;
     const reopened = this.#storeFactory?.reopen(this.#assignment) ?? null;
     if (reopened === null) return null;
 
-    const { store, writtenAt } = reopened;
+    const { store } = reopened;
     const { total } = store;
     this.#store = store;
     this.#ring.skipTo(total);
@@ -163,18 +152,7 @@ export class AttemptOutput {
       }
     }
 
-    return { parts, isWhole: from === 0, writtenAt };
-  }
-
-  /** Forgets the output so far, because the caller will write all of it again. */
-  discard(): void {
-    if (this.#finished) return;
-    this.#ring = new OutputRing(OUTPUT_BYTES);
-    this.#store = null;
-    this.#isResumed = false;
-    this.#isInStdoutLine = false;
-    this.#isInStderrLine = false;
-    this.#openStore();
+    return reopened;
   }
 
   /** The next writes to this stream begin with these bytes, which the output has already. */
@@ -241,7 +219,7 @@ export class AttemptOutput {
     if (this.#store === null) this.#openStoreNowOrLater(chunk.length);
 
     const time = this.#clock === null ? null : Math.floor(writtenAt ?? this.#clock.wallMs());
-    if (time !== null) this.#copy?.write(stream, chunk, time, this.total);
+    if (time !== null) this.#copy?.write(stream, chunk, time);
 
     const isInLine = stream === 'stdout' ? this.#isInStdoutLine : this.#isInStderrLine;
     const { lastTime } = this.#ring;
@@ -383,9 +361,9 @@ export class AttemptOutput {
 }
 
 /** Reads up to the last OUTPUT_BYTES of a store. Returns nothing if its very end cannot be read. */
-async function readEnd(store: OutputStore): Promise<StoredEnd['parts']> {
+async function readEnd(store: OutputStore): Promise<OutputPiece<Buffer>[]> {
   const { total } = store;
-  let parts: StoredEnd['parts'] = [];
+  let parts: OutputPiece<Buffer>[] = [];
   for (let position = Math.max(0, total - OUTPUT_BYTES); position < total;) {
     const chunk = await store.read(position).catch(() => null);
     if (chunk === null || chunk.bytes.length === 0) return [];

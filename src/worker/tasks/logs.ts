@@ -90,11 +90,7 @@ export class TaskLogs {
   /** PERF: most attempts run handlers that write nothing, so this must be cheap. */
   begin(assignment: Assignment): AttemptOutput {
     const output = new AttemptOutput(assignment, this.#logStore, this.#clock);
-    if (this.printer !== null) {
-      // An adopted container's output may be read again from its beginning.
-      const earlier = this.#logStore?.find(assignment.taskId, assignment.epoch);
-      output.copyTo(this.printer.open(assignment, earlier?.total ?? 0));
-    }
+    if (this.printer !== null) output.copyTo(this.printer.open(assignment));
     this.#running.set(assignment.epoch, output);
     return output;
   }

@@ -51,8 +51,7 @@ export class OutputPrinter {
     if (!stdout.listeners('error').includes(ignore)) stdout.on('error', ignore);
   }
 
-  /** The first `printedBytes` of the output were printed by an earlier process of this worker. */
-  open(assignment: Assignment, printedBytes: number): OutputCopy {
+  open(assignment: Assignment): OutputCopy {
     const { taskId, attempt } = assignment;
     const source = { taskId, attempt, ...getOwner(assignment) };
     const splitter = (stream: OutputStream): LineSplitter =>
@@ -69,9 +68,7 @@ export class OutputPrinter {
     const lines = { stdout: splitter('stdout'), stderr: splitter('stderr') };
 
     return {
-      write(stream, chunk, time, position) {
-        lines[stream].write(chunk.subarray(Math.max(0, printedBytes - position)), time);
-      },
+      write: (stream, chunk, time) => lines[stream].write(chunk, time),
       end() {
         lines.stdout.end();
         lines.stderr.end();

@@ -7,7 +7,6 @@ import { silentLogger } from '../../../src/shared/logger.ts';
 import { tryReadFile } from '../../../src/shared/try-read.ts';
 import { DockerClient } from '../../../src/worker/executors/docker/client.ts';
 import { ContainerMeter } from '../../../src/worker/executors/docker/container-meter.ts';
-import type { LogRange } from '../../../src/worker/executors/docker/engine/containers.ts';
 import { ContainerOutput, LOG_CONFIG } from '../../../src/worker/executors/docker/logs/output.ts';
 import type { AttemptOutput } from '../../../src/worker/executors/output.ts';
 import { SecretMask } from '../../../src/worker/executors/secret-mask.ts';
@@ -28,23 +27,9 @@ const ASSIGNMENT = {
   run: { type: 'container', image: IMAGE },
 } as const;
 
-/** Notes whether a log was read from its beginning. */
-class WatchedClient extends DockerClient {
-  hasReadWholeLog = false;
-
-  constructor(socket: string) {
-    super(socket);
-    const logs = this.containers.logs.bind(this.containers);
-    this.containers.logs = (id: string, range: LogRange, signal: AbortSignal) => {
-      this.hasReadWholeLog ||= range.tail === undefined && range.since === undefined;
-      return logs(id, range, signal);
-    };
-  }
-}
-
 /** A container that runs the scripts that a test gives it, and the worker that copies its output. */
 class ScriptedContainer {
-  readonly docker: WatchedClient;
+  readonly docker: DockerClient;
   readonly #folder: string;
   id = '';
   #worker!: { logs: TaskLogs; output: AttemptOutput; copier: ContainerOutput };
@@ -52,7 +37,7 @@ class ScriptedContainer {
   #phase: 'noWorker' | 'workerRuns' | 'closed' = 'noWorker';
 
   constructor(engine: PrivateEngine, folder: string) {
-    this.docker = new WatchedClient(engine.socket);
+    this.docker = new DockerClient(engine.socket);
     this.#folder = mkdtempSync(join(folder, 'subject-'));
   }
 
@@ -68,14 +53,14 @@ class ScriptedContainer {
     return this;
   }
 
-  #startWorker(): ContainerOutput {
+  #startWorker(secrets: Record<string, string> = { PASSWORD: 'swordfish' }): ContainerOutput {
     // If one of several parallel stories fails, the other stories go on after the teardown.
     if (this.#phase === 'closed') throw new Error('the test has ended');
 
     const logs = new TaskLogs(systemClock, silentLogger);
     logs.storeIn(join(this.#folder, 'logs'));
     const output = logs.begin(ASSIGNMENT);
-    output.mask(new SecretMask({ PASSWORD: 'swordfish' }));
+    output.mask(new SecretMask(secrets));
     this.#worker = { logs, output, copier: new ContainerOutput(this.docker, output, systemClock) };
     this.#phase = 'workerRuns';
     return this.#worker.copier;
@@ -97,9 +82,8 @@ class ScriptedContainer {
     this.#worker.logs.close();
   }
 
-  restartWorker(): void {
-    this.docker.hasReadWholeLog = false;
-    this.#copied = this.#startWorker().resume(this.id);
+  restartWorker(secrets?: Record<string, string>): void {
+    this.#copied = this.#startWorker(secrets).resume(this.id);
   }
 
   /** The container runs the file `next`, and deletes it. The rename makes the file appear whole. */
@@ -131,10 +115,7 @@ class ScriptedContainer {
   async #waitForEngine(what: string, work: Promise<void>): Promise<void> {
     if (await waitAtMost(systemClock, WAIT_MS, work)) return;
     const { State } = await this.docker.containers.inspect(this.id);
-    const source = this.docker.hasReadWholeLog ? 'the whole log' : 'an attachment';
-    throw new Error(
-      `waited too long for ${what}. The container is ${State.Status}, and the worker reads ${source}`,
-    );
+    throw new Error(`waited too long for ${what}. The container is ${State.Status}`);
   }
 
   /** Lets the container exit, and returns the stored log and the output of the result. */
@@ -144,6 +125,11 @@ class ScriptedContainer {
     const all = { ...(await this.#read()), result: this.#worker.output.result().output };
     this.close();
     return all;
+  }
+
+  /** Both streams in the order of the log, as a reader sees them. */
+  async readInOrder(): Promise<string> {
+    return (await this.#worker.output.read(0, 0, systemClock)).output;
   }
 
   async #read() {
@@ -211,34 +197,16 @@ t.test('containers of a real Docker', { skip, timeout: 0 }, async (t) => {
     ]);
   });
 
-  /**
-   * Runs a story, ends the container with the script `ending`, and returns the log. On a stalled
-   * machine the worker reads the whole log instead of continuing it, so the story is then repeated.
-   */
-  const runUntilContinued = async (story: () => Promise<ScriptedContainer>, ending: string) => {
-    for (let tries = 0; tries < 5; tries++) {
-      const container = await story();
-      const log = await container.finish(ending);
-      if (!container.docker.hasReadWholeLog) return log;
-    }
-    throw new Error('the worker always read the whole log');
-  };
-
-  // With so small a limit, 10,000 lines make Docker rotate the log.
-  const small = { ...LOG_CONFIG, Config: { ...LOG_CONFIG.Config, 'max-size': '64k' } };
-
-  await t.test('a rotated log is continued, also within lines and secrets', async (t) => {
-    const { stdout, stderr, result } = await runUntilContinued(async () => {
-      const container = await start(small);
-      // The worker stops in the middle of the secret `swordfish`, so only its rest can be masked.
-      await container.run('seq 10000; sleep 2.5; echo is swordfish; printf "half of swo"');
-      await container.waitForText('half of');
-      container.stopWorker();
-      await container.run('echo rdfish; seq 300; printf "begun " >&2');
-      container.restartWorker();
-      await container.waitForText('***\n1\n');
-      return container;
-    }, 'echo and ended >&2; printf last');
+  await t.test('a log is continued within lines and secrets', async (t) => {
+    const container = await start();
+    // The worker stops in the middle of the secret `swordfish`, so only its rest can be masked.
+    await container.run('seq 10000; echo is swordfish; printf "half of swo"');
+    await container.waitForText('half of');
+    container.stopWorker();
+    await container.run('echo rdfish; seq 300; printf "begun " >&2');
+    container.restartWorker();
+    await container.waitForText('***\n1\n');
+    const { stdout, stderr, result } = await container.finish('echo and ended >&2; printf last');
 
     t.ok(stdout.startsWith(numberLines(10_000)), 'the stored lines stay');
     t.equal(
@@ -249,16 +217,14 @@ t.test('containers of a real Docker', { skip, timeout: 0 }, async (t) => {
     t.match(result, /^10000$/m, 'the result has output from before the restart');
   });
 
-  await t.test('a rotated log is continued if the container has exited meanwhile', async (t) => {
-    const { stdout, stderr } = await runUntilContinued(async () => {
-      const container = await start(small);
-      await container.run('seq 10000; sleep 2.5; echo seen; printf half');
-      await container.waitForText('half');
-      container.stopWorker();
-      await container.exit('echo " a line"; seq 300; printf last >&2');
-      container.restartWorker();
-      return container;
-    }, '');
+  await t.test('a log is continued if the container has exited meanwhile', async (t) => {
+    const container = await start();
+    await container.run('seq 10000; echo seen; printf half');
+    await container.waitForText('half');
+    container.stopWorker();
+    await container.exit('echo " a line"; seq 300; printf last >&2');
+    container.restartWorker();
+    const { stdout, stderr } = await container.finish();
 
     t.ok(
       stdout === `${numberLines(10_000)}seen\nhalf a line\n${numberLines(300)}`,
@@ -270,30 +236,86 @@ t.test('containers of a real Docker', { skip, timeout: 0 }, async (t) => {
   await t.test('a progress bar, whose line does not end, is continued', async (t) => {
     /** Docker logs such a line in parts of 16 KiB, which are about 3,500 of these steps. */
     const draw = (from: number, to: number): string => `printf '%s\\r' $(seq ${from} ${to})`;
-    /** The worker sees 100 steps, is away until step `unseenSteps`, and then sees the rest. */
-    const check = async (name: string, unseenSteps: number, steps: number) => {
-      const { stdout, stderr } = await runUntilContinued(async () => {
-        const container = await start();
-        await container.run(`echo first; echo here >&2; sleep 0.1; ${draw(1, 100)}`);
-        await container.waitForText('\r100\r');
-        container.stopWorker();
-        await container.run(`${draw(101, unseenSteps)}; echo away >&2`);
-        container.restartWorker();
-        await container.waitForText('away');
-        await container.run(draw(unseenSteps + 1, steps));
-        if (steps > 10_000) await container.waitForText('\r10000\r');
-        return container;
-      }, '');
+    /** The worker sees `seenSteps`, is away until step `unseenSteps`, and then sees the rest. */
+    const check = async (name: string, seenSteps: number, unseenSteps: number, steps: number) => {
+      const container = await start();
+      await container.run(`echo first; echo here >&2; sleep 0.1; ${draw(1, seenSteps)}`);
+      await container.waitForText(`\r${seenSteps}\r`);
+      container.stopWorker();
+      await container.run(`${draw(seenSteps + 1, unseenSteps)}; echo away >&2`);
+      container.restartWorker();
+      await container.waitForText('away');
+      await container.run(draw(unseenSteps + 1, steps));
+      if (steps > 10_000) await container.waitForText('\r10000\r');
+      const { stdout, stderr } = await container.finish('echo; echo last');
 
-      t.ok(stdout === `first\n${numberLines(steps).replaceAll('\n', '\r')}`, name);
+      t.ok(stdout === `first\n${numberLines(steps).replaceAll('\n', '\r')}\nlast\n`, name);
       t.equal(stderr, 'here\naway\n', 'no gap is marked');
     };
 
     await Promise.all([
-      check('the bar appears while the program runs', 200, 20_000),
-      check('a part was logged while the worker was away', 5000, 20_000),
-      check('the program exits within the line', 200, 5000),
+      check('the bar appears while the program runs', 100, 200, 20_000),
+      check('a part was logged while the worker was away', 100, 5000, 20_000),
+      check('a part was logged before the worker left', 5000, 5100, 20_000),
     ]);
+  });
+
+  await t.test('a long line in which the program exits may lack its line feed', async (t) => {
+    const container = await start();
+    container.stopWorker();
+    await container.exit("printf '%s ' $(seq 5000)");
+    container.restartWorker();
+    const { stdout, stderr } = await container.finish();
+
+    t.ok(stdout === numberLines(5000).replaceAll('\n', ' '), 'stdout is complete');
+    t.match(stderr, /does not show whether the last line ended with a line feed/);
+  });
+
+  await t.test('the positions of readers stay valid', async (t) => {
+    const container = await start();
+    // The engine logs these two lines in the other order, because the first one ends last.
+    await container.run('printf begun');
+    await container.waitForText('begun');
+    await container.run('echo error >&2');
+    await container.waitForText('error');
+    container.stopWorker();
+    await container.run('echo " and ended"');
+    container.restartWorker();
+    await container.waitForText('ended');
+
+    t.equal(await container.readInOrder(), 'begunerror\n and ended\n');
+  });
+
+  await t.test('a secret that the new worker does not know stays masked', async (t) => {
+    const container = await start();
+    await container.run('echo is swordfish; sleep 0.3; echo seen');
+    await container.waitForText('seen');
+    container.stopWorker();
+    await container.exit('sleep 0.3; echo away');
+    container.restartWorker({});
+    const { stdout, stderr } = await container.finish();
+
+    t.match(stdout, /^is \*\*\*\n(seen\n)+away\n$/);
+    t.match(stderr, /output may be missing/);
+  });
+
+  await t.test('the stored lines stay if the engine has dropped them', async (t) => {
+    // With so small a limit, 10,000 lines make Docker rotate the log.
+    const container = await start({
+      ...LOG_CONFIG,
+      Config: { ...LOG_CONFIG.Config, 'max-size': '64k' },
+    });
+    await container.run('seq 10000; sleep 0.3; echo seen');
+    await container.waitForText('seen');
+    container.stopWorker();
+    await container.run('sleep 0.3; echo away');
+    container.restartWorker();
+    await container.waitForText('away');
+    const { stdout, stderr } = await container.finish('echo last');
+
+    t.ok(stdout.startsWith(`${numberLines(10_000)}seen\n`), 'the stored lines stay');
+    t.match(stdout, /\naway\nlast\n$/);
+    t.match(stderr, /output may be missing/);
   });
 
   await t.test("a control group gives the same figures as the engine's statistics", async (t) => {

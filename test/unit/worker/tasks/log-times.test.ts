@@ -209,11 +209,10 @@ t.test('the lines of an adopted container are not printed again', async (t) => {
   before.write('stdout', Buffer.from('one\n'));
   before.persist();
 
-  // The next worker process reads the container's output again from its beginning.
   const { lines, printer } = createPrinter(clock);
-  openLogs(t, clock, directory, printer)
-    .begin(assignment(1))
-    .write('stdout', Buffer.from('one\ntwo\n'));
+  const after = openLogs(t, clock, directory, printer).begin(assignment(1));
+  t.equal((await after.resumeStored())?.store.total, 4);
+  after.write('stdout', Buffer.from('two\n'));
   await settle();
   t.match(lines(), [{ message: 'two' }]);
 });

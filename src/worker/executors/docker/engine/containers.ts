@@ -22,8 +22,6 @@ export interface LogRange {
   readonly follow?: boolean;
   readonly since?: WallTime;
   readonly until?: WallTime;
-  /** Only so many lines from the end. Each part of a long line counts as one line. */
-  readonly tail?: number;
 }
 
 /** Our containers are named quorate-EPOCH.OWNER, or quorate-EPOCH-NUMBER.OWNER in a restore. */
@@ -202,11 +200,10 @@ export class ContainerCalls {
    * Streams the log as frames. Each frame holds a timestamp, a space, and all or part of a line.
    */
   logs(id: string, range: LogRange, signal: AbortSignal): Promise<Readable> {
-    const { follow = false, since, until, tail = 'all' } = range;
+    const { follow = false, since, until } = range;
     const toSeconds = (wallMs = 0): string => (wallMs === 0 ? '0' : (wallMs / 1000).toFixed(3));
     const query = {
       follow,
-      tail,
       timestamps: true,
       since: toSeconds(since),
       until: toSeconds(until),

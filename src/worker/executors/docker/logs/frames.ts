@@ -7,10 +7,10 @@ const HEADER_BYTES = 8;
 const MAX_FRAME_BYTES = 1 << 20;
 
 /** Docker stores a longer line in parts. Version 20 drops the line feed after the last one. */
-export const LINE_PART_BYTES = 16_384;
+const LINE_PART_BYTES = 16_384;
 
 export const LINE_FEED = Buffer.from('\n');
-export const endsWithLineFeed = (bytes: Buffer): boolean => bytes.at(-1) === LINE_FEED[0];
+const endsWithLineFeed = (bytes: Buffer): boolean => bytes.at(-1) === LINE_FEED[0];
 
 export interface OutputFrame {
   readonly stream: OutputStream;

@@ -5,20 +5,21 @@
  * the worker restarts, it has to get the output that it missed from the engine's log. It uses the
  * first of these ways that works:
  *
- * 1. Continue the log that the previous worker process has stored (continuation.ts).
- * 2. If the engine still has all the output, discard the stored log and copy the engine's log.
- * 3. Bridge the gap: copy the missed lines by their times, and attach again. This is not exact, so
+ * 1. If the engine still has all the output, skip the lines that the previous worker process has
+ *    stored (stored-lines.ts), and follow the engine's log from there until it may be rotated.
+ * 2. Bridge the gap: copy the missed lines by their times, and attach again. This is not exact, so
  *    a notice in the output says that something may be missing or repeated.
  *
- * A worker that has only lost its connection to the engine always bridges the gap.
+ * The stored log is never replaced, because readers hold positions in it, and it may mask a secret
+ * that this process could not recover. A worker that has only lost its connection to the engine
+ * always bridges the gap.
  */
 import { access, constants, stat } from 'node:fs/promises';
 import type { WallTime } from '../../../../model/time.ts';
 import { type Clock, pause } from '../../../../shared/clock.ts';
-import type { AttemptOutput, StoredEnd } from '../../output.ts';
+import type { AttemptOutput, OutputStore, ReopenedStore } from '../../output.ts';
 import type { DockerClient } from '../client.ts';
 import type { LogRange } from '../engine/containers.ts';
-import { LogContinuation } from './continuation.ts';
 import {
   DroppedLineFeeds,
   LINE_FEED,
@@ -28,6 +29,7 @@ import {
   readFrames,
 } from './frames.ts';
 import { readPodmanLog } from './podman.ts';
+import { readStoredLines } from './stored-lines.ts';
 
 /**
  * The engine keeps the last 16 to 32 MB. Unlike `json-file`, `local` does not alter binary data.
@@ -52,22 +54,7 @@ const LOG_POLL_MS = 200;
 const MAX_BUFFERED_BYTES = 900_000;
 const MAX_LAG_MS = 1000;
 
-/**
- * What this worker process knows about the attempt's output, which decides how `resume` begins. A
- * `resume` can be interrupted by an outage of the engine, and the next one then carries on. Phases
- * may be skipped, but never go back.
- */
-type CopyState =
-  /** Neither `attach` nor `resume` has done anything yet. */
-  | { readonly phase: 'new' }
-  /** The stored log was looked for, which works only once. `end` gives null if there is none. */
-  | { readonly phase: 'storedLogOpened'; readonly end: Promise<StoredEnd | null> }
-  /** There was no stored log, or it was discarded, and nothing has been copied in its place yet. */
-  | { readonly phase: 'noStoredLog' }
-  /** The attempt has the output up to `#copiedUntil`, so a `resume` bridges the gap from there. */
-  | { readonly phase: 'copying' };
-
-const COPYING: CopyState = { phase: 'copying' };
+const STREAMS = ['stdout', 'stderr'] as const;
 const BEFORE_ALL_OUTPUT: WallTime = 0;
 
 /** Copies the output of one container. Only one `attach` or `resume` is active at a time. */
@@ -79,10 +66,11 @@ export class ContainerOutput {
   readonly #clock: Clock;
   /** Aborts the requests of the current `attach` or `resume`. */
   #reading = new AbortController();
-  #state: CopyState = { phase: 'new' };
-  /** Lets a repeated reading of the whole log skip what this process has already copied. */
+  /** The log of an earlier process. It opens only once, but an outage can interrupt a `resume`. */
+  #stored: Promise<ReopenedStore | null> | undefined;
+  /** Lets a reading of the whole log skip what the attempt already has. */
   readonly #copiedBytes = { stdout: 0, stderr: 0 };
-  /** The time up to which the attempt has the container's output. Only `#advanceTo` sets it. */
+  /** The time up to which the attempt has the container's output. */
   #copiedUntil = BEFORE_ALL_OUTPUT;
   /** The time of the log's first line. It changes when the engine drops a file. */
   #logBeganAt: WallTime | null = null;
@@ -104,7 +92,7 @@ export class ContainerOutput {
   async attach(id: string): Promise<{ readonly copied: Promise<void> }> {
     const signal = this.#beginReading();
     const stream = await this.#docker.containers.attach(id, signal);
-    this.#advanceTo(this.#clock.wallMs());
+    this.#copiedUntil = this.#clock.wallMs();
     return { copied: this.#markGapOnFailure(this.#copyAttached(stream), signal) };
   }
 
@@ -158,89 +146,54 @@ export class ContainerOutput {
   }
 
   async #resume(id: string, hadEarlierContainers: boolean, signal: AbortSignal): Promise<void> {
-    if (this.#state.phase === 'copying')
+    if (this.#copiedUntil !== BEFORE_ALL_OUTPUT)
       return this.#bridgeGap(id, 'the connection to the container engine was lost', signal);
 
-    // Way 1: continue the stored log.
-    const stored = await this.#openStoredLog();
-    if (stored !== null) {
-      const wasContinued = await this.#continueStored(id, stored, signal);
-      if (wasContinued) return;
-    }
+    this.#stored ??= this.#output.resumeStored();
+    const stored = await this.#stored;
+    const isExact = !hadEarlierContainers && (await this.#skipStored(id, stored?.store, signal));
+    signal.throwIfAborted();
+    this.#copiedUntil = stored?.writtenAt ?? BEFORE_ALL_OUTPUT;
 
-    // Way 2: replace the stored log with the engine's log.
-    const engineHasAllOutput =
-      !hadEarlierContainers && (await this.#readWholeLog(id, 'check', signal));
-    if (engineHasAllOutput) {
-      if (stored !== null) this.#output.discard();
-      this.#beginAtStart();
-      const wasCopied = await this.#copyWholeLog(id, signal);
-      if (wasCopied) return;
-    } else if (stored === null) {
-      this.#beginAtStart();
-    } else {
-      this.#beginAfter(stored);
-    }
-
-    // Way 3: keep what the attempt has, and bridge the gap.
+    if (isExact && (await this.#copyWholeLog(id, signal))) return;
     return this.#bridgeGap(id, "the worker restarted, and the engine's log is incomplete", signal);
   }
 
-  /** Resolves with the end of an earlier worker process's log, or null if none can be continued. */
-  #openStoredLog(): Promise<StoredEnd | null> {
-    if (this.#state.phase === 'new')
-      this.#state = { phase: 'storedLogOpened', end: this.#output.resumeStored() };
-    return this.#state.phase === 'storedLogOpened' ? this.#state.end : Promise.resolve(null);
-  }
+  /** Resolves with false, and skips nothing, unless the engine's log begins with the stored log. */
+  async #skipStored(
+    id: string,
+    store: OutputStore | undefined,
+    signal: AbortSignal,
+  ): Promise<boolean> {
+    const stored = (store?.total ?? 0) > MAX_UNROTATED_BYTES ? null : await readStoredLines(store);
+    if (stored === null) return false;
 
-  #beginAtStart(): void {
-    // An aborted `resume` may get here, or to `#beginAfter`, after its successor has begun to copy.
-    if (this.#state.phase !== 'copying') this.#state = { phase: 'noStoredLog' };
-  }
+    const mask = (line: Buffer): Buffer => this.#output.toMasked(line);
+    const isWhole = await this.#readWholeLog(id, /* follow */ false, signal, ({ stream, bytes }) =>
+      stored[stream].addLogged(bytes, mask),
+    );
+    signal.throwIfAborted();
+    if (!isWhole || !STREAMS.every((stream) => stored[stream].isMatch)) return false;
 
-  #beginAfter(stored: StoredEnd): void {
-    if (this.#state.phase !== 'copying') this.#advanceTo(stored.writtenAt);
-  }
-
-  #advanceTo(time: WallTime): void {
-    this.#state = COPYING;
-    this.#copiedUntil = time;
+    for (const stream of STREAMS) {
+      this.#copiedBytes[stream] = stored[stream].loggedBytes;
+      this.#output.skipRepeated(stream, Buffer.concat(stored[stream].unfinished));
+    }
+    return true;
   }
 
   /** Resolves with true at the container's exit, or with false if the log may have been rotated. */
   async #copyWholeLog(id: string, signal: AbortSignal): Promise<boolean> {
-    if (!(await this.#readWholeLog(id, 'follow', signal))) return false;
+    const copyIfNew = (line: LogLine, endOffset: number): void => {
+      if (endOffset > this.#copiedBytes[line.stream]) this.#copy(line, line.loggedAt);
+    };
+    if (!(await this.#readWholeLog(id, /* follow */ true, signal, copyIfNew))) return false;
     // Read the log once more, because following it can miss the last lines before the exit.
-    if (!(await this.#readWholeLog(id, 'copy', signal))) return false;
+    if (!(await this.#readWholeLog(id, /* follow */ false, signal, copyIfNew))) return false;
 
     if (this.#lacksLineFeed.size > 0)
       this.markGap("the engine's log does not show whether the last line ended with a line feed");
     return true;
-  }
-
-  /**
-   * Resolves with true at the container's exit, or with false if the stored log cannot be continued
-   * exactly. Podman's API is not exact enough for that (podman.ts).
-   */
-  async #continueStored(id: string, stored: StoredEnd, signal: AbortSignal): Promise<boolean> {
-    if (await this.#docker.isPodman()) return false;
-
-    const givenUp = new AbortController();
-    const continuation = new LogContinuation({
-      docker: this.#docker,
-      id,
-      output: this.#output,
-      clock: this.#clock,
-      signal: AbortSignal.any([signal, givenUp.signal]),
-      markGap: (reason) => this.markGap(reason),
-      noteProgress: () => this.frames++,
-      copy: (line) => {
-        this.frames++;
-        // The lines have their times from two sources, and the stored times must stay in order.
-        this.#copy(line, Math.max(line.loggedAt, this.#copiedUntil));
-      },
-    });
-    return continuation.run(stored).finally(() => givenUp.abort());
   }
 
   /** Returns null if Podman's file cannot be read, or does not begin with the container's start. */
@@ -292,23 +245,22 @@ export class ContainerOutput {
 
   /**
    * Reads the engine's log from its beginning. Returns false as soon as the log may have been
-   * rotated, which means that the engine has dropped its oldest lines. The modes are:
-   *
-   * - `check` copies nothing.
-   * - `copy` copies the lines that have not been copied yet.
-   * - `follow` does the same, and continues until the container exits.
+   * rotated, which means that the engine has dropped its oldest lines. With `follow`, it continues
+   * until the container exits. `endOffset` counts the bytes of the line's own stream.
    */
   async #readWholeLog(
     id: string,
-    mode: 'check' | 'follow' | 'copy',
+    follow: boolean,
     signal: AbortSignal,
+    onLine: (line: LogLine, endOffset: number) => void,
   ): Promise<boolean> {
-    const lines = await this.#openWholeLog(id, mode === 'follow', signal);
+    const lines = await this.#openWholeLog(id, follow, signal);
     if (lines === null) return false;
 
     const offsets = { stdout: 0, stderr: 0 };
     let logFileBytes = 0;
-    for await (const { stream, bytes, loggedAt } of lines) {
+    for await (const line of lines) {
+      const { stream, bytes, loggedAt } = line;
       this.#logBeganAt ??= loggedAt;
       const isFirstLine = logFileBytes === 0;
       if (isFirstLine && loggedAt !== this.#logBeganAt) return false;
@@ -316,8 +268,7 @@ export class ContainerOutput {
       if (logFileBytes > MAX_UNROTATED_BYTES) return false;
 
       offsets[stream] += bytes.length;
-      const isNew = offsets[stream] > this.#copiedBytes[stream];
-      if (mode !== 'check' && isNew) this.#copy({ stream, bytes }, loggedAt);
+      onLine(line, offsets[stream]);
     }
     return true;
   }
@@ -375,7 +326,7 @@ export class ContainerOutput {
   /** `writtenAt` is NaN if the time in the engine's log could not be parsed. */
   #copy({ stream, bytes }: OutputFrame, writtenAt: WallTime): void {
     this.#copiedBytes[stream] += bytes.length;
-    this.#advanceTo(writtenAt);
+    this.#copiedUntil = writtenAt;
     this.#isAtGap = false;
     this.#output.write(stream, bytes, Number.isNaN(writtenAt) ? undefined : writtenAt);
   }

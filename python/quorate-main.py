@@ -13,7 +13,7 @@ import os
 import re
 import sys
 
-OLDEST_VERSION = (0, 14)
+OLDEST_VERSION = (0, 15)
 FOLDER = os.path.dirname(os.path.realpath(__file__))
 
 

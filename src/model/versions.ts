@@ -62,7 +62,7 @@ export const OLDEST_DATA_VERSION: ClusterVersion = {
  * The version of the oldest managers and workers that can run beside this build. A rolling upgrade
  * goes from one release to the next, so this is the version of the previous release.
  */
-export const OLDEST_PEER_VERSION: ClusterVersion = { number: 11, release: '0.14.0', next: null };
+export const OLDEST_PEER_VERSION: ClusterVersion = { number: 12, release: '0.15.0', next: null };
 
 /** What to do if a manager is older than OLDEST_PEER_VERSION. */
 export const SKIPPING_ADVICE =

@@ -1,7 +1,7 @@
 /**
  * A worker ignores the fields of an assignment that it does not know, and the public protocol
  * (docs/reference/worker-protocol.md) describes only some of them. So our own workers declare a
- * *release mark* such as `release-0.14.0` among their features. A worker without that mark is a
+ * *release mark* such as `release-0.16.0` among their features. A worker without that mark is a
  * third party's, and gets no task that depends on the other fields.
  */
 

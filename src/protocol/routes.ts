@@ -114,7 +114,7 @@ export const TIMEOUT_HEADER = 'x-quorate-timeout-ms';
 export const BUSY_HEADER = 'x-quorate-busy';
 /** Set to 1 by a caller that decodes payloads itself. Other callers get plain JSON. */
 export const PAYLOADS_HEADER = 'x-quorate-payloads';
-/** Set to 1 by such a caller if it also decodes zstd. Otherwise it gets Brotli instead. */
+/** Such a caller must also set this to 1, to confirm that it decodes zstd. */
 export const ZSTD_HEADER = 'x-quorate-zstd';
 
 /** For how long a submit can be repeated safely, unless `getLeader` names another time. */

@@ -19,7 +19,7 @@ export type WorkerRoute = RouteWith<'onWorkerConnection'>;
 export type FromWorker =
   /**
    * Requests a `leader` message; also a keepalive. `cluster` and `node` are from the registration.
-   * Without `readsZstd`, the worker gets payloads in Brotli instead of zstd.
+   * Without `readsZstd`, a manager of 0.15.0 would convert payloads from zstd to Brotli.
    */
   | {
       readonly hello: true;

@@ -1,8 +1,8 @@
 /*
  * The two compressions of payloads, each at a fast setting, which also passes quickly over data
  * that does not shrink. zstd makes JSON about a third smaller than Brotli, and in less time. But
- * release 0.14.0 knows only Brotli, so a sender uses zstd only when it knows that the cluster has
- * the rule `zstdPayloads` (docs/decisions/cluster.md#payloads).
+ * cluster version 11 allows only Brotli, so a sender uses zstd only when it knows that the cluster
+ * has the rule `zstdPayloads` (docs/decisions/cluster.md#payloads).
  */
 
 import {

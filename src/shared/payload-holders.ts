@@ -3,7 +3,7 @@
  * a result, or a task's `run`, which names the handler and its input.
  */
 
-import { type EncodedPayload, hasEncoding, type SerializedValue } from '../model/tasks/payload.ts';
+import type { SerializedValue } from '../model/tasks/payload.ts';
 import { RawJson, stringifyJson, toRawNumber } from '../model/util/json-numbers.ts';
 import { compactJson } from '../model/util/json-text.ts';
 import {
@@ -52,11 +52,6 @@ export function findHolders(part: unknown, found: Holder[] = []): Holder[] {
   }
   return found;
 }
-
-export const findZstdHolders = (response: unknown): (Holder & { payload: EncodedPayload })[] =>
-  findHolders(response).filter((holder): holder is Holder & { payload: EncodedPayload } =>
-    hasEncoding(holder.payload, 'zstd'),
-  );
 
 /**
  * Calls `decode` for each payload. An invalid payload stays, and its holder gets `payloadError`.

@@ -167,9 +167,7 @@ export class BatchSender {
       return [];
     }
 
-    // A manager of 0.14.0 finds zstd invalid, and a later one names the unfinished upgrade.
-    const mayBeZstd = problem.code === 'invalidRequest' || problem.code === 'upgradeUnfinished';
-    const inBrotli = mayBeZstd ? toBrotliBatch(batch) : null;
+    const inBrotli = problem.code === 'upgradeUnfinished' ? toBrotliBatch(batch) : null;
     if (inBrotli !== null) {
       this.compression = 'br';
       return this.#sendInTurn([inBrotli], deadlineAt, ambiguousSince);

@@ -5,7 +5,7 @@ import { problem, QuorateError } from '../../protocol/errors.ts';
 import { contracts } from '../../protocol/http.ts';
 import type { WriteStamp } from '../../protocol/late-write-headers.ts';
 import type { LocalCall, LocalRequest, LocalResponse } from '../../protocol/local-messages.ts';
-import { isLongPoll, routes, ZSTD_HEADER } from '../../protocol/routes.ts';
+import { isLongPoll, routes } from '../../protocol/routes.ts';
 import type { Clock, Timer } from '../../shared/clock.ts';
 import { toPatience } from '../overload/caller-timeouts.ts';
 import { MAX_DELAY_MS, type Patience } from '../overload/work-lane.ts';
@@ -23,7 +23,6 @@ import { classifyRoute, parseInTurn } from './http/queueing.ts';
 import type { Replies } from './http/replies.ts';
 import { serializeResponse } from './http/result-text.ts';
 import { queryCoercion } from './http/validate.ts';
-import { replaceZstd } from './replace-zstd.ts';
 
 /** The manager shares all of these with its HTTP server. */
 export interface LocalServerOptions {
@@ -45,7 +44,6 @@ class OpenCall extends EventEmitter implements CallContext {
   readonly respond: (response: LocalResponse) => void;
   /** The caller's connection, or null for a caller in this process. */
   readonly socket: Socket | null;
-  readonly readsZstd: boolean;
   caller: Caller | null = null;
   beginForwarding: CallContext['beginForwarding'];
   isBusy = false;
@@ -62,7 +60,6 @@ class OpenCall extends EventEmitter implements CallContext {
     this.request = request;
     this.respond = respond;
     this.socket = upgrade?.socket ?? null;
-    this.readsZstd = upgrade === null || upgrade.headers[ZSTD_HEADER] === '1';
   }
 
   get stamp(): WriteStamp | undefined {
@@ -227,7 +224,7 @@ export class LocalServer {
   }
 
   async #handle(call: OpenCall, body: unknown): Promise<void> {
-    const { handlers, replies, work, clock } = this.#options;
+    const { handlers, replies, clock } = this.#options;
     const { id, route, params, query } = call.request;
     const handle = handlers[route] as (input: unknown, context: CallContext) => Promise<unknown>;
     const startedAt = clock.nowMs();
@@ -246,7 +243,6 @@ export class LocalServer {
         call.respond({ id, text: '[]' });
         return;
       }
-      if (!call.readsZstd) await replaceZstd(response, work, 'request');
       call.end({ id, text: serializeResponse(route, response) });
     } catch (error) {
       this.#fail(call, error);

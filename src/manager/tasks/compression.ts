@@ -1,6 +1,6 @@
 /*
- * Decides when the inputs and results of tasks may use zstd. A manager of 0.14.0 would store them as
- * if they were not compressed, so none enters the log before the rule `zstdPayloads` is in effect.
+ * Decides when the inputs and results of tasks may use zstd. None enters the log before the rule
+ * `zstdPayloads` is in effect, because until then the user can go back to a release without zstd.
  * A client begins with Brotli, and changes to zstd when the response to a submit offers that. A
  * worker goes by the `rulesVersion` of its assignment.
  */

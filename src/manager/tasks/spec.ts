@@ -101,7 +101,7 @@ export const toTaskSpec = (
   if (!hasLinks(request)) return spec;
 
   // An array is compared by a digest of its request, and each `quorate run` has another `callerId`.
-  // Managers of 0.14.0 hash that too, so we do while a repeated request can still reach one of them.
+  // Up to cluster version 11, the stored digests include that id.
   const { callerId: _, ...anonymous } = request as SubmitRequest;
   return withLinks(spec, hasRule(state, 'sentArchives') ? anonymous : request, caller);
 };

@@ -76,8 +76,8 @@ export function pickSamples(messages: readonly string[]): string[] {
   return [...new Set([...firstOfEach, ...messages])].slice(0, MAX_SAMPLES);
 }
 
-/** A group of one page. Managers of 0.14.0 send no `samples`. */
-type Part = Omit<ErrorGroup, 'samples'> & { readonly samples?: string[]; readonly error?: string };
+/** A group of one page. */
+type Part = ErrorGroup & { readonly error?: string };
 
 interface Total {
   readonly group: Omit<ErrorGroup, 'queues' | 'nodes'>;
@@ -110,7 +110,7 @@ export class ErrorGroupTotals {
     group.count += part.count;
     group.firstSeenAt = Math.min(group.firstSeenAt, part.firstSeenAt);
     group.lastSeenAt = Math.max(group.lastSeenAt, part.lastSeenAt);
-    group.samples = pickSamples([...group.samples, ...(part.samples ?? [part.sample])]);
+    group.samples = pickSamples([...group.samples, ...part.samples]);
 
     const room = this.#maxIds - group.ids.length;
     group.ids.push(...part.ids.slice(0, room));

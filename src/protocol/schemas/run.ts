@@ -35,7 +35,7 @@ const encodedPayload = (encodings: readonly Encoding[]) =>
 const payload = (encodings: readonly Encoding[]) =>
   Type.Union([Type.String({ description: 'A JSON text' }), encodedPayload(encodings)], {
     description:
-      'An `input` or `value` in serialized form. A response only has JSON values in this form if the request has the header `x-quorate-payloads: 1`, and uses `zstd` only with `x-quorate-zstd: 1`',
+      'An `input` or `value` in serialized form. A response only has JSON values in this form if the request has the headers `x-quorate-payloads: 1` and `x-quorate-zstd: 1`. The first header alone is refused',
   });
 
 export const PayloadSchema = payload(ENCODINGS);

@@ -64,7 +64,7 @@ t.test('our own worker of an unsupported release is refused at its registration'
   const join = (id: string, features: readonly string[]) =>
     cluster.joinWith(id, { capabilities: { programs: true, handlers: [], features } });
 
-  for (const features of [['stopScope', 'release-0.9.0'], ['release-0.12.0'], ['release-0.13.0']])
+  for (const features of [['stopScope', 'release-0.9.0'], ['release-0.12.0'], ['release-0.14.0']])
     await t.rejects(join('old', features), {
       code: 'invalidRequest',
       message: /this worker is older than Quorate .*Upgrade Quorate on/,

@@ -213,25 +213,25 @@ t.test('a release is known by the content of its package', async (t) => {
     return (await openRelease({ package: { path }, node: {} })).getId('x64');
   };
 
-  const manifest = { name: 'quorate-cluster', version: '0.14.0' };
-  t.match(await getReleaseId('a', manifest), /^0\.14\.0-[0-9a-f]{12}$/);
+  const manifest = { name: 'quorate-cluster', version: '0.15.0' };
+  t.match(await getReleaseId('a', manifest), /^0\.15\.0-[0-9a-f]{12}$/);
   t.not(await getReleaseId('a', manifest), await getReleaseId('a', manifest, 'changed'));
 
-  t.match(await getReleaseId('a', { name: '@shop/jobs', version: '0.14.0' }), /^0\.14\.0-/);
+  t.match(await getReleaseId('a', { name: '@shop/jobs', version: '0.15.0' }), /^0\.15\.0-/);
 
   // Somebody else's package has the name `quorate` and a command of that name too.
   await t.rejects(getReleaseId('b', { name: 'quorate', version: '1.4.0' }, '', 'other'), {
     message: containing('not a release of Quorate'),
   });
-  await t.rejects(getReleaseId('c', { ...manifest, version: '0.13.0' }), {
-    message: containing('only release 0.14.0'),
+  await t.rejects(getReleaseId('c', { ...manifest, version: '0.14.0' }), {
+    message: containing('only release 0.15.0'),
   });
 });
 
 t.test("a machine's build is the release if its files and its Node.js are the same", async (t) => {
   const folder = useFolder(t);
   const [path, node] = [join(folder, 'package.tgz'), join(folder, 'node')];
-  const manifest = '{"name":"quorate","version":"0.14.0"}';
+  const manifest = '{"name":"quorate","version":"0.15.0"}';
   writeFileSync(node, 'any');
   writeFileSync(
     path,
@@ -252,7 +252,7 @@ t.test("a machine's build is the release if its files and its Node.js are the sa
   ];
   const runtime = withOwnNode.getRuntime('x64').id;
   // What a machine reports: the name of its release, a checksum of its files, and its Node.js.
-  const build = { release: '0.14.0-aaaa', contents: hash(lines.sort().join('')), runtime };
+  const build = { release: '0.15.0-aaaa', contents: hash(lines.sort().join('')), runtime };
 
   t.equal(withOwnNode.matches(build, 'x64'), true);
   t.equal(withOwnNode.matches({ ...build, contents: 'other' }, 'x64'), false);

@@ -82,11 +82,6 @@ export function explainUnreadableStdin(job: Job, exitCode: number): void {
     );
 }
 
-const isArchiveUnknown = (error: unknown): boolean =>
-  error instanceof QuorateError &&
-  error.path?.join() === 'archive' &&
-  error.reason?.startsWith('unknown field') === true;
-
 /** Until its upgrade is finished, a cluster refuses an unreadable stdin, and gets the job without. */
 export async function submitWithStdinFallback<Work extends Job, Result>(
   job: Work,
@@ -95,16 +90,8 @@ export async function submitWithStdinFallback<Work extends Job, Result>(
   try {
     return await submit(job);
   } catch (error) {
-    if (isArchiveUnknown(error))
-      throw new QuorateError(
-        'upgradeUnfinished',
-        '--send and --stdin need managers of 0.15.0 or later: upgrade the cluster',
-      );
-
-    // A manager of 0.14.0 does not know the field. Any other mistake is simply refused again.
-    const mayBeTooEarly =
-      error instanceof QuorateError && ['upgradeUnfinished', 'invalidRequest'].includes(error.code);
-    if (!mayBeTooEarly || !hasUnreadableStdin(job)) throw error;
+    const isTooEarly = error instanceof QuorateError && error.code === 'upgradeUnfinished';
+    if (!isTooEarly || !hasUnreadableStdin(job)) throw error;
     return submit(mapPrograms(job, withoutUnreadableStdin));
   }
 }

@@ -52,7 +52,7 @@ export class AssignmentStreams {
       this.#stops.add(stop);
 
       for await (const line of stream) {
-        if (needsDecoding(request, line)) await this.#replies.decode(request, line, 'worker');
+        if (needsDecoding(request, line)) await this.#replies.decode(line, 'worker');
         if (ended) break;
         const hasRoom = raw.write(`${stringifyJson(line)}\n`);
         const canContinue = hasRoom || (await drained(raw));

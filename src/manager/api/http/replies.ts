@@ -2,14 +2,13 @@ import type { FastifyReply, FastifyRequest } from 'fastify';
 import { Histogram } from '../../../metrics/histogram.ts';
 import { type Problem, problem } from '../../../protocol/errors.ts';
 import { LOG_FRAME_TYPE, type RawOutput } from '../../../protocol/log-frames.ts';
-import { PAYLOADS_HEADER, routes, ZSTD_HEADER } from '../../../protocol/routes.ts';
+import { PAYLOADS_HEADER, routes } from '../../../protocol/routes.ts';
 import type { Clock } from '../../../shared/clock.ts';
 import { encodeFrame } from '../../../shared/log-frames.ts';
 import type { Logger } from '../../../shared/logger.ts';
-import { decodeToJson, findHolders, findZstdHolders } from '../../../shared/payload-holders.ts';
+import { decodeToJson, findHolders } from '../../../shared/payload-holders.ts';
 import type { WorkClass, WorkQueue } from '../../overload/work-queue.ts';
 import { LimitedLog } from '../../shared/log-limit.ts';
-import { replaceZstd } from '../replace-zstd.ts';
 import { sendProblem, toProblem } from './errors.ts';
 import { serializeResponse } from './result-text.ts';
 
@@ -28,10 +27,8 @@ export const getRouteName = (request: FastifyRequest): string =>
   (request.routeOptions?.config as { name?: string } | undefined)?.name ?? 'other';
 
 /** Whether the response has payloads that the caller does not decode itself. */
-export function needsDecoding({ headers }: FastifyRequest, response: unknown): boolean {
-  if (headers[PAYLOADS_HEADER] !== '1') return findHolders(response).length > 0;
-  return headers[ZSTD_HEADER] !== '1' && findZstdHolders(response).length > 0;
-}
+export const needsDecoding = ({ headers }: FastifyRequest, response: unknown): boolean =>
+  headers[PAYLOADS_HEADER] !== '1' && findHolders(response).length > 0;
 
 function toBody(name: string, value: unknown): { type: string; body: string | Buffer } {
   if (name === 'getLog' || name === 'getFiles') {
@@ -72,14 +69,8 @@ export class Replies {
     else counts.failed += 1;
   }
 
-  /**
-   * Replaces payloads by what the caller can read. Waits for its turn, as many responses can be
-   * ready at once.
-   */
-  async decode(request: FastifyRequest, response: unknown, workClass: WorkClass): Promise<void> {
-    if (request.headers[PAYLOADS_HEADER] === '1')
-      return replaceZstd(response, this.#work, workClass);
-
+  /** Replaces payloads by JSON. Waits for its turn, as many responses can be ready at once. */
+  async decode(response: unknown, workClass: WorkClass): Promise<void> {
     await this.#work.resume(workClass);
     decodeToJson(response, { keepsText: true });
   }
@@ -89,7 +80,7 @@ export class Replies {
     const { request } = reply;
     result
       .then(async (value) => {
-        if (needsDecoding(request, value)) await this.decode(request, value, 'request');
+        if (needsDecoding(request, value)) await this.decode(value, 'request');
         // A long poll whose credentials became invalid has its response already.
         if (reply.sent) return;
         this.count(name, 200);

@@ -10,9 +10,10 @@ import type { Server, Socket } from 'node:net';
 import type { Server as TlsServer } from 'node:tls';
 import fastify, { type FastifyInstance, type FastifyReply, type FastifyRequest } from 'fastify';
 import type { WallTime } from '../../../model/time.ts';
+import { OLDEST_PEER_VERSION } from '../../../model/versions.ts';
 import { asksForPage } from '../../../protocol/dashboard-pages.ts';
 import { QuorateError } from '../../../protocol/errors.ts';
-import { FORWARDED_HEADER } from '../../../protocol/routes.ts';
+import { FORWARDED_HEADER, PAYLOADS_HEADER, ZSTD_HEADER } from '../../../protocol/routes.ts';
 import { type Clock, sleep } from '../../../shared/clock.ts';
 import type { Logger } from '../../../shared/logger.ts';
 import { type Endpoint, formatEndpoint, type Limits } from '../../shared/config.ts';
@@ -124,7 +125,7 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
     connections.onRequest(request.raw, reply.raw);
     correctDate(options, reply);
 
-    const validationError = checkHost(options, request);
+    const validationError = checkHost(options, request) ?? checkPayloadHeaders(request);
     if (validationError !== null) done(new QuorateError('invalidRequest', validationError));
     else if (closing)
       done(
@@ -252,6 +253,12 @@ function checkHost({ hostCheck }: HttpOptions, request: FastifyRequest): string 
   // HTTP/1.1 requires a host (RFC 9112, section 3.2).
   if (host === undefined && request.raw.httpVersionMinor > 0) return 'header host: is missing';
   return hostCheck.check(host, origin);
+}
+
+/** Refuses before the call has any effect, because its response may have a payload in zstd. */
+function checkPayloadHeaders({ headers }: FastifyRequest): string | null {
+  if (headers[PAYLOADS_HEADER] !== '1' || headers[ZSTD_HEADER] === '1') return null;
+  return `this caller cannot read zstd: upgrade it to Quorate ${OLDEST_PEER_VERSION.release} or newer. Your own client must send ${ZSTD_HEADER}: 1 with ${PAYLOADS_HEADER}, or neither header`;
 }
 
 async function closeGracefully(

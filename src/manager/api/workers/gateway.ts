@@ -41,7 +41,6 @@ import { ENDED } from '../http/context.ts';
 import { toProblem } from '../http/errors.ts';
 import { getInputParser } from '../http/input.ts';
 import { compileValidator } from '../http/validate.ts';
-import { replaceZstd } from '../replace-zstd.ts';
 import type { WorkerRequests } from './requests.ts';
 
 const toLeaderMessage = (leader: LeaderInfo): string =>
@@ -130,8 +129,6 @@ interface Connection {
   knownManagers: string;
   /** The node that this connection's worker serves, or null until the worker names the node. */
   node: string | null;
-  /** Whether the worker has said in a hello that it decodes zstd. */
-  readsZstd: boolean;
 }
 
 /** A connected worker. `admit` throws or rejects if its credentials do not satisfy the rule. */
@@ -223,7 +220,6 @@ export class WorkerGateway {
       registeredTerm: null,
       knownManagers: '',
       node: null,
-      readsZstd: false,
     };
     if (this.#isClosed) socket.close();
     else this.#connections.add(connection);
@@ -374,11 +370,7 @@ export class WorkerGateway {
     socket.close();
   }
 
-  #onHello(
-    connection: Connection,
-    { cluster, node, readsZstd }: Partial<Record<string, unknown>>,
-  ): void {
-    connection.readsZstd = readsZstd === true;
+  #onHello(connection: Connection, { cluster, node }: Partial<Record<string, unknown>>): void {
     // All fields are optional. A validator returns null for a valid value.
     if (validateCluster(cluster) === null) this.#options.checkCluster(cluster as ClusterRef);
     if (validateId(node) === null && node !== connection.node)
@@ -470,7 +462,6 @@ export class WorkerGateway {
       }
 
       if (isRegistration) this.#onRegistered(connection);
-      else if (!connection.readsZstd) await replaceZstd(response, this.#options.work, 'worker');
       connection.socket.send(JSON.stringify({ id, response }));
     } catch (error) {
       this.#failCall(connection, id, name ?? 'a call', error);
@@ -530,7 +521,7 @@ export class WorkerGateway {
     input: RequestInput<'watchAssignments'>,
     caller: Caller | null,
   ): Promise<void> {
-    const { handlers, relay, leader, work } = this.#options;
+    const { handlers, relay, leader } = this.#options;
     const controller = new AbortController();
     connection.streams.get(id)?.abort();
     connection.streams.set(id, controller);
@@ -546,7 +537,6 @@ export class WorkerGateway {
       connection.socket.send(`{"id":${id},"response":null}`);
 
       for await (const update of updates) {
-        if (!connection.readsZstd) await replaceZstd(update, work, 'worker');
         if (signal.aborted) return;
         connection.unacknowledged.push(updates);
         // Back-pressure: changes made while this update is being sent are merged into the next.

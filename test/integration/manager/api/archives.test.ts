@@ -120,7 +120,6 @@ t.test('an array stores its archive once, and serves it after a failover', async
 
 t.test('only a worker that knows archives gets such a task', async (t) => {
   const { sim, call, addWorker, untilAssigned, submit, getState } = await open({ managers: 1 });
-  await addWorker('old', ['release-0.14.0']);
   await addWorker('third-party', []);
   await addWorker('silent');
   await submit('program', { archive: createArchive() });

@@ -1,6 +1,6 @@
 /**
  * zstd enters the log only under cluster version 12, and reaches only readers that ask for it. The
- * tests share one cluster and run in order. compatibility/upgrade/payloads.ts has real old readers.
+ * tests share one cluster and run in order.
  */
 import { on, once } from 'node:events';
 import { WebSocket } from 'ws';
@@ -54,8 +54,8 @@ async function readEncodings(id: string): Promise<string[]> {
   return [run.payload.encoding, result.payload.encoding];
 }
 
-async function connect(t: Test, manager: number, path: string, headers = {}) {
-  const socket = new WebSocket(cluster.addressOf(manager) + path, { headers });
+async function connect(t: Test, manager: number, path: string) {
+  const socket = new WebSocket(cluster.addressOf(manager) + path);
   t.teardown(() => socket.terminate());
   const messages = on(socket, 'message', { signal: AbortSignal.timeout(60_000) });
   await once(socket, 'open');
@@ -73,9 +73,9 @@ async function connect(t: Test, manager: number, path: string, headers = {}) {
 }
 
 /** Registers a worker by hand, and returns it with the assignment of the task `id`. */
-async function receiveAssignment(t: Test, manager: number, id: string, hello: object) {
+async function receiveAssignment(t: Test, manager: number, id: string) {
   const exchange = await connect(t, manager, WORKER_CONNECT_PATH);
-  await exchange({ hello: true, ...hello }, ({ leader }) => leader);
+  await exchange({ hello: true }, ({ leader }) => leader);
   let calls = 0;
   const call = (name: string, input: object, pick = (message: AnyJson) => message.response) =>
     exchange({ id: ++calls, call: name, input }, pick);
@@ -117,7 +117,7 @@ t.test('under version 11, nothing is stored in zstd', async (t) => {
 t.test('under version 11, a result in zstd is dropped with the reason', async (t) => {
   await client.submit('foreign', null, { id: 'foreign' });
   const leader = await cluster.leads();
-  const { assignment, session, call } = await receiveAssignment(t, leader, 'foreign', {});
+  const { assignment, session, call } = await receiveAssignment(t, leader, 'foreign');
 
   const { taskId, epoch } = assignment;
   const items = [{ taskId, epoch, state: 'succeeded', result: { payload: ZSTD } }];
@@ -149,39 +149,37 @@ t.test('a repeated submit is recognized in the other encoding', async (t) => {
 
 t.test('over HTTP, each reader gets what it can read', async (t) => {
   t.match(await curl('/tasks/late-2'), { run: { input: LARGE }, result: { value: LARGE } });
-  t.match(await curl('/tasks/late-2', undefined, OLD_READER), {
-    run: { payload: BROTLI },
-    result: { payload: BROTLI },
-  });
+  t.match(await curl('/tasks/late-2', undefined, NEW_READER), { run: { payload: ZSTD } });
 });
 
-t.test('on a submit socket, each reader gets what it can read', async (t) => {
+t.test('a caller that decodes payloads but not zstd is refused, and changes nothing', async (t) => {
+  const refusal = { code: 'invalidRequest', detail: /cannot read zstd: upgrade it to Quorate/ };
+  t.match(await curl('/tasks/late-2', undefined, OLD_READER), refusal);
+  t.match(await curl('/tasks', taskWith('refused', {}), OLD_READER), refusal);
+  await t.rejects(client.getTask('refused'), { code: 'taskNotFound' });
+});
+
+t.test('a submit socket returns a result as it is stored', async (t) => {
   const body = JSON.stringify([taskWith('late-2', { payload: ZSTD })]);
   const call = { id: 1, route: 'submitTasks', query: { wait: '1000' }, body, timeoutMs: 60_000 };
 
-  for (const [headers, payload] of [
-    [{}, BROTLI],
-    [NEW_READER, ZSTD],
-  ] as const) {
-    const exchange = await connect(t, await cluster.leads(), SOCKETS.submitTasks.path, headers);
-    const { results } = JSON.parse(await exchange(call, ({ text }) => text));
-    t.same(results[0].result.payload, payload);
-  }
+  const exchange = await connect(t, await cluster.leads(), SOCKETS.submitTasks.path);
+  const { results } = JSON.parse(await exchange(call, ({ text }) => text));
+  t.same(results[0].result.payload, ZSTD);
 });
 
-t.test('each worker gets inputs and results as it can read them', async (t) => {
-  for (const [id, manager, hello, payload] of [
-    ['old', await cluster.leads(), {}, BROTLI],
-    ['old-relayed', cluster.follower, {}, BROTLI],
-    ['new', await cluster.leads(), { readsZstd: true }, ZSTD],
+t.test('a worker gets inputs and results as they are stored', async (t) => {
+  for (const [id, manager] of [
+    ['relayed', cluster.follower],
+    ['new', await cluster.leads()],
   ] as const) {
     await client.submit(id, LARGE, { id, dependsOn: ['late-2'] });
-    const { assignment, call } = await receiveAssignment(t, manager, id, hello);
-    t.same(assignment.run.payload, payload, `the input for ${id}`);
+    const { assignment, call } = await receiveAssignment(t, manager, id);
+    t.same(assignment.run.payload, ZSTD, `the input for ${id}`);
 
     const query = { task: id, epoch: assignment.epoch };
     const { results } = await call('listResults', { params: { id }, query });
-    t.same(results[0].payload, payload, `the result of a dependency for ${id}`);
+    t.same(results[0].payload, ZSTD, `the result of a dependency for ${id}`);
   }
 });
 

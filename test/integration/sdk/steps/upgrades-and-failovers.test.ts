@@ -3,8 +3,8 @@
 import { findFinished } from '../../../../src/cluster/state/tasks/finished.ts';
 import { type Handler, type HandlerContext, NonRetryableError } from '../../../../src/index.ts';
 import { taskId } from '../../../../src/model/ids.ts';
-import { type ClusterVersion, OLDEST_PEER_VERSION } from '../../../../src/model/versions.ts';
-import { VERSION_10 } from '../../../support/cluster/replicas.ts';
+import type { ClusterVersion } from '../../../../src/model/versions.ts';
+import { VERSION_10, VERSION_11 } from '../../../support/cluster/replicas.ts';
 import t from '../../../support/exact-tap.ts';
 import { type Fleet, openFleet } from '../../../support/probation/fleet.ts';
 
@@ -169,7 +169,7 @@ t.test('a running saga and its later children keep the old order of their steps'
   };
   const { version } = fleet.cluster.state;
 
-  setVersion(OLDEST_PEER_VERSION);
+  setVersion(VERSION_11);
   await fleet.submit('order');
   await fleet.elapse(2000);
   setVersion(version);
@@ -217,7 +217,7 @@ t.test('an old parent and its later children keep getting dates as text', async 
   const { state } = fleet.cluster;
   const { version } = state;
 
-  state.version = OLDEST_PEER_VERSION;
+  state.version = VERSION_11;
   const oldId = await fleet.submit('order');
   await fleet.elapse(2000);
   state.version = version;
@@ -248,7 +248,7 @@ for (const use of ['its result', 'a stream', 'its undo'])
     const one: Handler = (_, context) => childIds.push(context.taskId);
     const fleet = await openFleet(t, { v1: { order, one } });
     // Once the upgrade is finished, a delete forbids the retry.
-    fleet.cluster.state.version = OLDEST_PEER_VERSION;
+    fleet.cluster.state.version = VERSION_11;
     const id = await fleet.submit('order');
     await fleet.elapse(2000);
 

@@ -86,7 +86,7 @@ t.test('a task that may have been committed is never reported as overloaded', as
   t.same(errorCodes, ['outcomeUnknown', 'outcomeUnknown']);
 });
 
-t.test('a batch in zstd is sent again in Brotli if a manager of 0.14.0 is back', async (t) => {
+t.test('a batch in zstd is sent again in Brotli if the cluster has gone back', async (t) => {
   const { clock, cluster, client } = setUp();
   const input = 'large '.repeat(1000);
   const encodings: string[][] = [];
@@ -94,7 +94,7 @@ t.test('a batch in zstd is sent again in Brotli if a manager of 0.14.0 is back',
     if (name !== 'submitTasks') return null;
     const tasks = body as { id: string; run: { payload: EncodedPayload } }[];
     encodings.push(tasks.map(({ run }) => run.payload.encoding));
-    if (encodings.at(-1)?.includes('zstd')) return refusal('invalidRequest');
+    if (encodings.at(-1)?.includes('zstd')) return refusal('upgradeUnfinished');
     if (encodings.length > 1) return null;
 
     const result = {

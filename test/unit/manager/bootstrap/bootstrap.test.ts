@@ -98,7 +98,7 @@ t.test(
   "a disk prepared to join stores every manager's address, in case the one it asked is gone when it starts",
   async (t) => {
     const responses: Record<string, object> = {
-      getManager: { name: 'm1', clusterId: 'c', version: '0.14.0' },
+      getManager: { name: 'm1', clusterId: 'c', version: '0.15.0' },
       listManagers: { managers: [{ api: 'http://m1' }, { api: 'http://m2' }] },
     };
     const transport = {

@@ -526,7 +526,7 @@ t.test(
   },
 );
 
-for (const release of [undefined, '0.2.0', '0.13.0'])
+for (const release of [undefined, '0.2.0', '0.14.0'])
   t.test(`the worker does not register with a manager of the release ${release}`, async (t) => {
     const { socketTo, emitted, target } = setUp([A]);
     await settle();

@@ -14,7 +14,6 @@ import type { Command, Outcome } from '../../../../model/command.ts';
 import type { TaskId } from '../../../../model/ids.ts';
 import type { Task, TaskState } from '../../../../model/task.ts';
 import { must } from '../../../../model/util/invariant.ts';
-import { hasRule, type Versioned } from '../../../../model/versions.ts';
 import { QuorateError } from '../../../../protocol/errors.ts';
 import type { BulkProgress } from '../../../../protocol/schemas/task-changes.ts';
 import type { Clock } from '../../../../shared/clock.ts';
@@ -92,14 +91,9 @@ export function parseBulkPosition(text: string): Position {
   return { start: { revision, queuedSeq, finishedSeq, at }, total, changed, descendants };
 }
 
-function formatPosition(
-  { start, total, changed, descendants }: Position,
-  state: Versioned,
-): string {
-  const numbers = [start.revision, start.queuedSeq, start.finishedSeq, start.at, total, changed];
-  // Until the upgrade is finished, the next leader may be one that rejects a seventh number.
-  if (descendants > 0 && hasRule(state, 'deleteMarks')) numbers.push(descendants);
-  return numbers.join(':');
+function formatPosition({ start, total, changed, descendants }: Position): string {
+  const { revision, queuedSeq, finishedSeq, at } = start;
+  return [revision, queuedSeq, finishedSeq, at, total, changed, descendants].join(':');
 }
 
 /** The limits of a search in one call, and of a slice. A slice is one proposal. */
@@ -182,7 +176,7 @@ export class BulkChange implements OpenChange {
     const hasMore = isSearching || this.#settled < this.size;
     const descendants = this.#descendants;
     const counts = { total: this.#total, changed: this.#changed, descendants };
-    const position = formatPosition({ start, ...counts }, replica.state);
+    const position = formatPosition({ start, ...counts });
     return {
       isSearching,
       found: { ...this.#foundCounts },

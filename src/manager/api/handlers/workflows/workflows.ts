@@ -265,7 +265,7 @@ export function workflowHandlers(options: HandlersOptions) {
   });
 }
 
-/** Every worker takes this code as final, so a worker of the previous release fails too. */
+/** A worker takes this code as final, and fails the attempt. */
 function* requireChildren<Item>(children: Iterable<Item>): Generator<Item> {
   try {
     yield* children;

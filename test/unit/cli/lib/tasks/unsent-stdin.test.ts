@@ -1,13 +1,14 @@
 import { submitWithStdinFallback } from '../../../../../src/cli/lib/tasks/unsent-stdin.ts';
-import { fieldError } from '../../../../../src/protocol/errors.ts';
+import { QuorateError } from '../../../../../src/protocol/errors.ts';
 import t from '../../../../support/exact-tap.ts';
 
-const submitRefused = (reason: string) =>
-  submitWithStdinFallback({ run: { type: 'exec', argv: ['true'] }, archive: 'H4sI' }, () =>
-    Promise.reject(fieldError(['archive'], reason)),
+/** Submits to a cluster that refuses an unreadable stdin with this code. */
+const submitRefused = (code: QuorateError['code']) =>
+  submitWithStdinFallback({ run: { type: 'exec', argv: ['true'], stdin: 'unreadable' } }, (job) =>
+    'stdin' in job.run ? Promise.reject(new QuorateError(code, 'refused')) : Promise.resolve('ok'),
   );
 
-t.test('a manager that does not know archives needs an upgrade', async (t) => {
-  await t.rejects(submitRefused('unknown field; known: id, run'), { code: 'upgradeUnfinished' });
-  await t.rejects(submitRefused('expected a tar.gz in base64'), { code: 'invalidRequest' });
+t.test('only an unfinished upgrade gets the job again without its stdin', async (t) => {
+  t.equal(await submitRefused('upgradeUnfinished'), 'ok');
+  await t.rejects(submitRefused('invalidRequest'), { code: 'invalidRequest' });
 });

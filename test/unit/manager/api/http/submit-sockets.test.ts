@@ -11,7 +11,7 @@ import { acceptWorkerConnections } from '../../../../../src/manager/api/workers/
 import { MAX_DELAY_MS, type Patience } from '../../../../../src/manager/overload/work-lane.ts';
 import { DEFAULT_LIMITS } from '../../../../../src/manager/shared/config.ts';
 import { QuorateError } from '../../../../../src/protocol/errors.ts';
-import { PAYLOADS_HEADER } from '../../../../../src/protocol/routes.ts';
+import { PAYLOADS_HEADER, ZSTD_HEADER } from '../../../../../src/protocol/routes.ts';
 import {
   GOING_AWAY,
   MAX_SOCKET_BODY_BYTES,
@@ -276,7 +276,7 @@ t.test('no socket is offered to a traced request, to other programs, or to proxi
     t.equal(response.status, 200);
     return SOCKETS.submitTasks.offerHeader in response.headers;
   };
-  const ofSdk = { [PAYLOADS_HEADER]: '1' };
+  const ofSdk = { [PAYLOADS_HEADER]: '1', [ZSTD_HEADER]: '1' };
   const { base } = await open(t);
   const forProxies = await open(t, { isForProxies: true });
 
@@ -520,7 +520,7 @@ t.test('reads and submits do not get in the way of each other', async (t) => {
     limits,
   });
   await untilSocket();
-  // A manager of 0.14.0 offers only this socket, and would close it at a read.
+  // The manager offers only the socket for submits, and would close it at a read.
   t.ok(await readsOverHttp());
 
   await untilReadSocket();

@@ -1,11 +1,11 @@
 /** How managers serve the files that a task has collected. The test plays the worker. */
 import { hash } from 'node:crypto';
 import { readArchive } from '../../../../../../src/client/tasks/files.ts';
-import { OLDEST_PEER_VERSION } from '../../../../../../src/model/versions.ts';
 import { RELEASE_MARK } from '../../../../../../src/model/worker-features.ts';
 import type { LogRequest } from '../../../../../../src/protocol/schemas/logs.ts';
 import type { Socket } from '../../../../../../src/protocol/worker-messages.ts';
 import { systemClock } from '../../../../../../src/shared/clock.ts';
+import { VERSION_11 } from '../../../../../support/cluster/replicas.ts';
 import t from '../../../../../support/exact-tap.ts';
 import {
   VirtualCluster,
@@ -78,9 +78,8 @@ t.test('any manager serves the files of the attempt that has succeeded', async (
   await t.rejects(read(), { code: 'filesGone', message: /damaged/ });
 });
 
-t.test("a worker of 0.14.0 or a third party's never gets a task that collects", async (t) => {
+t.test("a third party's worker never gets a task that collects", async (t) => {
   const sim = await VirtualCluster.open();
-  await register(sim, 'old', ['release-0.14.0']);
   await register(sim, 'other', []);
   const container = { type: 'container' as const, image: 'tiny', collect: ['out'] };
   const tasks = [
@@ -92,15 +91,15 @@ t.test("a worker of 0.14.0 or a third party's never gets a task that collects", 
   await sim.elapse(1000);
 
   const listNodes = () => Array.fromAsync(tasks, async ({ id }) => (await getTask(sim, id)).nodeId);
-  t.match(await listNodes(), [null, null, /old|other/]);
+  t.match(await listNodes(), [null, null, 'other']);
 
   await register(sim, 'new', [RELEASE_MARK]);
   await sim.elapse(1000);
-  t.match(await listNodes(), ['new', 'new', /old|other/]);
+  t.match(await listNodes(), ['new', 'new', 'other']);
 });
 
 t.test('until the upgrade is finished, no task collects, and no result has files', async (t) => {
-  const sim = await VirtualCluster.open({ version: OLDEST_PEER_VERSION });
+  const sim = await VirtualCluster.open({ version: VERSION_11 });
   t.equal(await sim.codeOf(sim.submit(sim.leader, { id: 'a', run })), 'upgradeUnfinished');
 
   const { session } = await register(sim, 'n1', [RELEASE_MARK]);

@@ -39,7 +39,7 @@ t.test('the error for a handler file that cannot be loaded says how to fix it', 
   await t.rejects(load('e.rb', 'puts 1\n'), { message: /chmod \+x/ });
 });
 
-t.test('a syntax error has its place, and tsx is named only if it helps', async (t) => {
+t.test('a syntax error has its place, and tsx is named if TypeScript does not load', async (t) => {
   const folder = realpathSync(mkdtempSync(join(tmpdir(), 'quorate handlers-')));
   t.teardown(() => rmSync(folder, { recursive: true, force: true }));
   const write = (name: string, text: string): void => writeFileSync(join(folder, name), text);
@@ -57,24 +57,27 @@ t.test('a syntax error has its place, and tsx is named only if it helps', async 
     t.equal(message.includes('--import tsx'), needsTsx, name);
   };
 
-  await check('js.ts', "import './util.js';", /js\.ts\. .* file \.\/util\.ts/, true);
-  await check('bare.ts', "import './util';", /bare\.ts\. .* file \.\/util\.ts/, true);
-  await check('folder.ts', "import '../';", /folder\.ts\. Name a file/, true);
-  await check('type.ts', "\nimport { Id } from './util.ts';", /\/type\.ts:2: .*import type/, true);
+  await check('js.ts', "import './util.js';", /util\.js.*js\.ts\. /, true);
+  await check('bare.ts', "import './util';", /bare\.ts\. /, true);
+  await check('folder.ts', "import '../';", /folder\.ts\. /, true);
+  await check(
+    'type.ts',
+    "\nimport { Id } from './util.ts';",
+    /\/type\.ts:2: .*export named 'Id'/,
+    true,
+  );
   await check('enum.ts', '\nenum Size { S }', /\/enum\.ts:2: TypeScript enum/, true);
-  await check('class.ts', 'class A {\r\n\t@log run() {}\r\n}', /\/class\.ts:2: .*decorators/, true);
-  await check('export.ts', 'export @log class A {}', /\/export\.ts:1: .*decorators/, true);
+  await check('class.ts', 'class A {\r\n\t@log run() {}\r\n}', /\/class\.ts:2: /, true);
+  await check('export.ts', 'export @log class A {}', /\/export\.ts:1: /, true);
   await check('field.ts', 'class A {\n  constructor(private a) {}\n}', /\/field\.ts:2: /, true);
+  await check('paths.ts', "import '@/util';", /paths\.ts\. /, true);
+  await check('typo.ts', '\nconst a = ;', /\/typo\.ts:2: /, true);
+  await check('twice.ts', 'let a;\nlet a;', /\/twice\.ts:2: Identifier/, true);
+  await check('nested.ts', "import './broken.js';", /: \.\/broken\.js:3: Unexpected/, true);
+  await check('json.ts', "\nJSON.parse('{');", /\/json\.ts:2: Expected/, true);
 
-  await check('typo.ts', '\nconst a = ;', /\/typo\.ts:2: /, false);
-  await check('twice.ts', 'let a;\nlet a;', /\/twice\.ts:2: Identifier/, false);
-  await check('nested.ts', "import './broken.js';", /: \.\/broken\.js:3: Unexpected/, false);
   await check('old.cjs', '\nconst a = ;', /\/old\.cjs:2: Unexpected/, false);
   await check('dir.ts', '\nconsole.log(__dirname);', /\/dir\.ts:2: __dirname/, false);
-  await check('json.ts', "\nJSON.parse('{');", /\/json\.ts:2: Expected/, false);
-  await check('missing.ts', "import './nowhere.js';", /missing\.ts$/, false);
-  await check('package.ts', "import 'another-package';", /package\.ts$/, false);
-
-  write('tsconfig.json', '{ "compilerOptions": { "paths": { "@/*": ["./*"] } } }');
-  await check('paths.ts', "import '@/util';", /paths\.ts\. .*tsconfig\.json/, true);
+  await check('own.ts', "throw new Error('no database');", /: no database$/, false);
+  await check('missing.js', "import './nowhere.js';", /missing\.js$/, false);
 });

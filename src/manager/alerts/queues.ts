@@ -20,7 +20,6 @@ import { findStarvation } from '../leadership/queues/starvation.ts';
 import type { Replica } from '../replica/replica.ts';
 import { listPauses } from '../summaries/pauses.ts';
 import { listSharers } from '../summaries/shared-limits.ts';
-import { describeRecentDeployment } from './recent-deployment.ts';
 import type { AlertQuery } from './sources.ts';
 
 const MAX_NAMED_QUEUES = 3;
@@ -48,15 +47,13 @@ export function computeFailingQueueAlerts(replica: Replica, query: AlertQuery): 
   const failing = replica.recorder
     .listFailing(state, nowMs)
     .filter(({ name }) => inScope(scope, name));
-  const alerts = failing.slice(0, maxNamed).map((queue): DetailedAlert => {
-    const { name, since } = queue;
-    const deployment = describeRecentDeployment(state, queue, nowMs, scope);
+  const alerts = failing.slice(0, maxNamed).map(({ name, since }): DetailedAlert => {
     const retrying = state.queues.byName.get(name)?.retrying.size ?? 0;
     const waiting =
       retrying === 0
         ? ''
         : `, and ${pluralize(retrying, 'task is', 'tasks are')} waiting for a retry`;
-    const text = `Nearly all attempts in queue ${name} are failing. The failures began ${formatDuration(nowMs - since)} ago${waiting}.${deployment} See the errors with: ${shell`quorate failures --queue ${name}`}`;
+    const text = `Nearly all attempts in queue ${name} are failing. The failures began ${formatDuration(nowMs - since)} ago${waiting}. See the errors with: ${shell`quorate failures --queue ${name}`}`;
     const about = `failures?queue=${encodeURIComponent(name)}`;
     return { ...createAlert('queueFailing', name, text, about), facts: { isDown: true } };
   });

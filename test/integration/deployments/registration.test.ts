@@ -5,15 +5,12 @@ import {
   findInstanceOf,
   listServiceWorkers,
 } from '../../../src/cluster/queries/services/instance-workers.ts';
-import { computeFailingQueueAlerts } from '../../../src/manager/alerts/queues.ts';
-import { toScope } from '../../../src/model/access/scope.ts';
 import { nodeId } from '../../../src/model/ids.ts';
 import { INSTANCE_PROOF_VARIABLE } from '../../../src/model/node.ts';
 import { must } from '../../../src/model/util/invariant.ts';
 import type { Assignment } from '../../../src/protocol/schemas/workers.ts';
 import { DATA, runs, Shop, UPDATE } from '../../support/deployments/shop.ts';
 import t from '../../support/exact-tap.ts';
-import { toAlertQuery } from '../../support/manager/alert-query.ts';
 import { callerOf } from '../../support/services/service-cluster.ts';
 
 const SHORT = { ...UPDATE, healthyDeadline: 2000, progressDeadline: 6000 };
@@ -248,41 +245,11 @@ t.test('a handler that another application serves causes a warning', async (t) =
   t.match(await getWarnings(shop, callerOf('read', ['shop.*'])), [{ text: /application also/ }]);
 });
 
-/** Fails tasks in the queue `bulk` for more than a minute. */
-async function failQueue(shop: Shop): Promise<void> {
-  for (let count = 0; count < 25; count++) {
-    const { id } = await submit(shop, 'mail', { queue: 'bulk', maxAttempts: 1 });
-    await shop.cluster.elapse(3000);
-    await shop.cluster.crash(id);
-  }
-}
-
 async function deployWorker(shop: Shop, program: string, update = {}): Promise<void> {
   await shop.apply(file(program, update));
   await startWorker(shop, program);
   await shop.until('succeeded');
 }
-
-t.test('queueFailing names the deployment that came before the failures', async (t) => {
-  const shop = await openWithWorker();
-  const getText = (scope?: string[]) =>
-    computeFailingQueueAlerts(
-      shop.cluster.sim.leader.replica,
-      toAlertQuery(shop.cluster.sim.leader.replica.state, toScope(scope)),
-    )[0]?.text;
-  await deployWorker(shop, 'v2');
-  await failQueue(shop);
-
-  t.match(getText(), /Deployment 2 of shop .* quorate applications rollback shop, /);
-  t.match(getText(), /quorate retry --state failed --queue bulk --since 2h/);
-  t.match(getText(['bulk']), /ago\. See the errors/, 'another team does not see the deployment');
-
-  await shop.deploy(file('v2', {}, { web: runs('web') }));
-  t.match(getText(), /Deployment 2 of shop .* quorate services rollback shop\.worker, /);
-
-  await deployWorker(shop, 'v3');
-  t.match(getText(), /ago\. See the errors/, 'a later version is not to blame');
-});
 
 t.test('the command line says what was not tried or not compared', async (t) => {
   const shop = await Shop.open();

@@ -43,8 +43,6 @@ const NO_SINGLE_GROUP = '';
 
 /** The latest outcomes of one queue. Its size is constant. */
 export class FailureTrend {
-  /** Tells which workers serve the queue, even when all of the queue's tasks have ended. */
-  lastFailedHandler: string | null = null;
   /** When the first of `#failures` happened. */
   since: ClusterTime = 0;
   /** The number of failed attempts in the current incident, including retries. */

@@ -51,8 +51,6 @@ const MIN_RATE_WINDOW_MS = 5000;
 export interface FailingQueue {
   readonly name: string;
   readonly since: ClusterTime;
-  /** The handler of the task that has last failed for good, if any. */
-  readonly handler: string | null;
 }
 
 /** Every interval has room for this many queues. */
@@ -135,7 +133,6 @@ export class QueueRecorder {
         figures.ranMs += event.ranMs;
         this.#addRun(event, event.ranMs);
         if (event.outcome === 'succeeded') this.#countTry(figures, event, 'succeeded');
-        else if (event.outcome === 'failed') this.#noteFailedHandler(event.queue, event.handler);
       } else if (event.type === 'tried')
         this.#countTry(this.#open.getOrCreate(event.queue), event, event.outcome);
     }
@@ -148,11 +145,6 @@ export class QueueRecorder {
     const { outcome, nodeId, handler } = task;
     if (outcome === 'succeeded' && nodeId !== null && handler !== null)
       this.nodeTimes.addSuccess(nodeId, handler, ranMs, this.#nowMs);
-  }
-
-  #noteFailedHandler(queue: string, handler: string | null): void {
-    const trend = this.#trends.get(queue);
-    if (trend !== undefined) trend.lastFailedHandler = handler;
   }
 
   #countTry(
@@ -197,9 +189,9 @@ export class QueueRecorder {
   /** The failing queues. The queue that has failed for longest comes first. PERF: O(queues). */
   listFailing(state: ClusterState, nowMs: ClusterTime): FailingQueue[] {
     const failing: FailingQueue[] = [];
-    for (const [name, trend] of this.#trends) {
+    for (const [name, _trend] of this.#trends) {
       const since = this.findFailingSince(state, name, nowMs);
-      if (since !== null) failing.push({ name, since, handler: trend.lastFailedHandler });
+      if (since !== null) failing.push({ name, since });
     }
     return failing.sort((a, b) => a.since - b.since);
   }

@@ -4,7 +4,13 @@ import { join } from 'node:path';
 import t from '../support/exact-tap.ts';
 import { packageRoot } from '../support/package-root.ts';
 import { timeSyncs } from '../support/sync-time.ts';
-import { describeHardware, renderSection, SECTION_NAMES, SHOWN_RESULTS } from './figures.ts';
+import {
+  describeHardware,
+  renderHeadlines,
+  renderSection,
+  SECTION_NAMES,
+  SHOWN_RESULTS,
+} from './figures.ts';
 import { checkFile } from './generated.ts';
 import { listResults, readResult } from './results.ts';
 
@@ -24,6 +30,26 @@ t.test('bench/README.md shows each result', async (t) => {
   t.same(listResults(), SHOWN_RESULTS, 'delete a result that the page does not show');
 });
 
+t.test("the README's figures are those of bench/README.md, and have enough rounds", async (t) => {
+  const page = readFileSync(join(packageRoot(), 'README.md'), 'utf8');
+  t.equal(page.match(GENERATED)?.length, 1);
+  const table = renderHeadlines();
+  const section = table === '' ? '' : `\n${table}\n\n`;
+  checkFile(
+    t,
+    'README.md',
+    page.replace(GENERATED, (_, marker: string) => marker + section),
+  );
+
+  const rows = renderHeadlines(1).split('\n').slice(2);
+  t.equal(rows.length, 3);
+  for (const row of rows) {
+    const figures = row.slice(row.indexOf(' | '));
+    t.ok(renderSection('bullmq-rates').includes(figures), row);
+  }
+  t.equal(renderHeadlines(Number.POSITIVE_INFINITY), '');
+});
+
 t.test('each result names a committed revision, and its command', async (t) => {
   for (const name of listResults()) {
     const { revision, release, command } = readResult(name);
@@ -33,15 +59,10 @@ t.test('each result names a committed revision, and its command', async (t) => {
   }
 });
 
-t.test('the summaries, which are written by hand, name the measured releases', async (t) => {
-  const read = (path: string): string => readFileSync(join(packageRoot(), path), 'utf8');
+t.test('the summary, which is written by hand, names the measured releases', async (t) => {
+  const [summary] = readFileSync(join(packageRoot(), 'bench/README.md'), 'utf8').split('\n## ');
   const releases = new Set(listResults().map((name) => readResult(name).release));
-
-  for (const summary of [
-    read('bench/README.md').split('\n## ')[0],
-    /^## Speed\n\n.*/m.exec(read('README.md'))?.[0],
-  ])
-    t.same(new Set(summary?.match(/\b\d+\.\d+\.\d+\b/g)), releases, 'rewrite the summary');
+  t.same(new Set(summary?.match(/\b\d+\.\d+\.\d+\b/g)), releases, 'rewrite the summary');
 });
 
 t.test('the method has the memory and the sync time', async (t) => {

@@ -7,6 +7,8 @@ import { listResults, type Provenance, type ResultName, readResult } from './res
 interface Figure {
   readonly source: ResultName;
   readonly cells: readonly string[];
+  /** Only a comparison has rounds. */
+  readonly rounds?: number;
 }
 
 type Row = readonly [label: string, figure: Figure];
@@ -19,7 +21,8 @@ function find<Item>(items: readonly Item[], key: keyof Item, value: unknown): It
 
 function compare(source: ResultName, ours?: Series, theirs?: Series, ratio?: Series): Figure {
   if (!ours || !theirs || !ratio) throw new Error(`a figure is missing from ${source}.json`);
-  return { source, cells: [number(ours.median), number(theirs.median), spread(ratio)] };
+  const cells = [number(ours.median), number(theirs.median), spread(ratio)];
+  return { source, cells, rounds: ratio.samples.length };
 }
 
 function lifecycle(name: string): Figure {
@@ -242,6 +245,28 @@ function tabulateCommands(): string {
     return [name, `\`${command}\``, release];
   });
   return formatTable(['result', 'command', 'release'], rows);
+}
+
+/** The rows of BullMQ's table that the README repeats, and their labels there. */
+const HEADLINES = {
+  'run/s, 64 callers': '64 callers, which each wait for a result',
+  'run/s, one caller': 'one such caller',
+  'tasks/s, 2 KiB': 'inputs of 2 KiB',
+};
+/** With three rounds, one ratio has ranged from 0.95 to 1.38. */
+const MIN_HEADLINE_ROUNDS = 7;
+
+/** The README shows a figure only while its result has enough rounds. */
+export function renderHeadlines(minRounds = MIN_HEADLINE_ROUNDS): string {
+  const rows = Object.entries(HEADLINES).flatMap(([name, label]) => {
+    const { cells, rounds = 0 } = payload('payloads', name);
+    return rounds >= minRounds ? [[label, ...cells]] : [];
+  });
+  if (rows.length === 0) return '';
+
+  const { release, machine } = readResult('payloads');
+  const title = `tasks a second, on ${machine.cores} cores`;
+  return formatTable([title, `Quorate ${release}`, 'BullMQ', 'ratio'], rows);
 }
 
 /** Returns the text that belongs between the page's markers with this name. */

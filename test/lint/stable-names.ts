@@ -18,11 +18,11 @@ import { packageRoot } from '../support/package-root.ts';
 
 export type Name = readonly [owner: string, name: string];
 
-/** A stable response can have fields about the preview, such as the `volumes` of a node. */
+/** Names of the preview that have no mark, such as the `volumes` of a node, or those in Python. */
 const ABOUT_PREVIEW =
-  /service|volume|container|image|application|deployment|rollout|probation|instance|undo|irreversible/i;
+  /service|volume|container|image|application|deployment|rollout|probation|instance|undo|irreversible|(save|pack)_files|collectFailed/i;
 /** The other error codes of the preview. */
-const PREVIEW_CODE = /^(exec|secret)[A-Z]|^ownerConflict$/;
+const PREVIEW_CODE = /^(exec|files|secret)[A-Z]|^ownerConflict$/;
 
 const read = (path: string): string => readFileSync(join(packageRoot(), path), 'utf8');
 const findAll = (text: string, pattern: RegExp): string[] =>

@@ -242,6 +242,8 @@ class QuorateClient:
     def save_files(self, id: str, directory: str | os.PathLike[str]) -> list[str]:
         """Saves the files that a task has collected in a new or empty folder, and returns their paths in it.
 
+        This is a preview.
+
         The files appear only after their checksum has been confirmed. Only an admin and the token
         that has submitted the task may read them. Raises QuorateError: taskNotFinished,
         permissionDenied, filesNotFound, filesUnavailable (the node is down), filesGone.

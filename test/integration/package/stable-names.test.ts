@@ -67,6 +67,8 @@ t.test('the stable names', async (t) => {
     'route POST /v1/nodes: registerNode',
     'codes of the API: storageLocked',
     'python Context: __init__.attempt',
+    'python QuorateClient: save_files',
+    'command quorate run: --send',
   ])
     t.notOk(current.has(name), `${name} is internal, or a preview`);
 });

@@ -88,7 +88,7 @@ export interface StepOptions<Value = unknown> {
    * A step that fails may still have had its effect. So if other steps have an `undo`, this step
    * needs one too. That `undo` runs first, and can throw to prevent the others, or can be empty. It
    * also runs before the next irreversible step. If it then takes over five seconds, that next step
-   * throws a `SuspendedError` to release its locks, and begins in the task's next run.
+   * throws a `SuspendedError` to release its locks, and begins when the task continues.
    * @beta This is a preview, which is less proven than the rest of Quorate.
    */
   readonly irreversible?: boolean;
@@ -253,7 +253,7 @@ export interface HandlerContext {
    *
    * The body runs at least once. If it throws, it is retried, and the handler gets a copy of the
    * error only when no tries are left. Each step, sleep and call of `runChildren` needs a unique
-   * name. Throws a SuspendedError if the handler's run ends before the step does.
+   * name. Throws a SuspendedError if the task is suspended before the step ends.
    */
   readonly step: <Value>(
     name: string,
@@ -295,7 +295,7 @@ export interface HandlerContext {
    */
   readonly getFailedChildren: (name: string) => Promise<FailedChild[]>;
   /**
-   * Ends this run, discards the task's steps and checkpoints, and calls the handler again with
+   * Ends this call of the handler, discards the task's steps and checkpoints, and calls it again with
    * `input`. The task keeps its id and its unused signals. The call never resolves. After a cancel,
    * it throws a StoppedError. The discarded steps will not be undone.
    */

@@ -600,8 +600,8 @@ export const ERRORS: Record<CliCode, Entry> = {
   ],
   clusterLocked: [
     'cli',
-    'Another run of `quorate cluster` is changing these machines, or this run has lost its lock',
-    'Run the command again when the other run has ended. A lock never has to be removed by hand',
+    'Another `quorate cluster` command is changing these machines, or this command has lost its lock',
+    'Run the command again when the other one has ended. A lock never has to be removed by hand',
   ],
   machineFailed: [
     'cli',

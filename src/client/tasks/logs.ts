@@ -18,8 +18,8 @@ export interface LogOptions {
   readonly follow?: boolean;
   /**
    * Where to begin: the `next` of a chunk, or `{ epoch: 0, from: 0 }` for the first attempt.
-   * Default: the beginning of the latest attempt. A handler with steps has one log for all its
-   * runs.
+   * Default: the beginning of the latest attempt. A handler with steps has only one log,
+   * even if it waits.
    */
   readonly after?: LogOffset;
   /**

@@ -142,7 +142,7 @@ export class StoppedError extends Error {
 shareAcrossCopies(StoppedError, 'StoppedError');
 
 /**
- * Tells a handler that its current run is over. The task will continue in a later run, or end,
+ * Tells a handler that it has been suspended. The task will continue later, or end,
  * without this call of the handler. Open and later steps throw this error so that the handler can
  * release any locks that it holds around them. Nothing is stored any more, so rethrow the error if
  * you catch it.

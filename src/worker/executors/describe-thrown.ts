@@ -149,7 +149,12 @@ function readFrames(stack: unknown, message: string): StackFrame[] {
   if (typeof stack !== 'string') return [];
   // The stack begins with the message, whose lines may look like frames.
   const text = omitStacks(message) === message ? stack : stack.replace(message, '');
-  return parseStack(text);
+  const frames = parseStack(text);
+
+  // The frames that have called the user's code are mostly the worker's own. They tell the user
+  // nothing, but would make up most of the stored failure.
+  const outermost = frames.findLastIndex(({ isUser }) => isUser);
+  return outermost < 0 ? frames : frames.slice(0, outermost + 1);
 }
 
 /** A frame is kept or dropped as a whole, so that no part of a secret escapes the mask. */

@@ -56,6 +56,26 @@ t.test('a summary is one line with the root cause, and no stack', async (t) => {
   t.equal(summarize(new Error('x'.repeat(9000))).length, 500);
 });
 
+t.test(
+  "a stack ends at the user's outermost frame, and stays whole if the user has none",
+  async (t) => {
+    const library = 'query (/srv/node_modules/pg/index.js:1:1)';
+    const worker = 'run (/srv/node_modules/quorate-cluster/dist/lib/worker.cjs:1:1)';
+    const listNames = (...frames: string[]) =>
+      describeThrown(withStack(new Error('no'), ...frames)).errors[0]?.frames?.map(
+        ({ functionName }) => functionName,
+      );
+
+    t.same(listNames(library, 'save (/srv/db.js:1:1)', library, 'mail (/srv/job.js:1:1)', worker), [
+      'query',
+      'save',
+      'query',
+      'mail',
+    ]);
+    t.same(listNames(library, worker), ['query', 'run']);
+  },
+);
+
 t.test('a message that looks like frames, causes and a status stays a message', async (t) => {
   const message = 'no\n    at fake (/srv/fake.js:1:2)\n    status: 500\ncaused by: Error: fake';
   t.same(describeThrown(withStack(new Error(message), 'run (/srv/job.js:3:4)')).errors, [

@@ -51,6 +51,7 @@ export class StateRestorer {
 
   finish(): ClusterState {
     for (const loader of this.#loaders) loader.finish?.();
+    this.#state.maxRetriedSeq = this.#state.queuedSeq;
 
     for (const node of this.#state.nodes.values()) linkServices(this.#state, node);
     for (const id of this.#state.histories.stepRetries.keys()) {

@@ -79,6 +79,8 @@ export interface ClusterState {
   queuedSeq: number;
   finishedSeq: number;
   payloadSeq: number;
+  /** No retry has given a task a higher `queuedSeq`. Only lists use this, and it is not stored. */
+  maxRetriedSeq: number;
   readonly tasks: TaskStore;
   readonly optionPool: OptionPool;
   /** For each queue, how much its jobs and workflows contribute to these two sums of `usage`. */
@@ -316,6 +318,7 @@ export function createState(retention?: Retention, lookup?: RecordLookup): Clust
     queuedSeq: 0,
     finishedSeq: 0,
     payloadSeq: 0,
+    maxRetriedSeq: 0,
     tasks: new TaskStore(lookup),
     optionPool: new OptionPool(),
     queueUsage: { taskBytes: new Map(), droppableBytes: new Map() },

@@ -89,6 +89,7 @@ export function reopen(
   });
 
   const task = state.tasks.get(finished.id) as TaskEntry;
+  state.maxRetriedSeq = task.queuedSeq;
   if (cancelReason !== undefined) {
     dequeue(state.queues, task);
     beginUndoing(context, task, 'cancelled', { ...NO_RESULT, error: cancelReason });

@@ -31,7 +31,6 @@ import {
   handlerHash,
   hasHash,
   hasShortHash,
-  hasState,
   labelHash,
   type PackSummary,
   type SlotGroup,
@@ -61,19 +60,30 @@ export class FinishedSearch {
       text === null || LONE_SURROGATE.test(text) ? null : new TextSearch(text, filter.ignoreCase);
   }
 
-  /** Steps 1 and 2. Returns null if no slot of the pack can lead to a matching task. */
-  readPack(finished: FinishedTasks, head: PackSummary, lookup: RecordLookup): FinishedPack | null {
+  /**
+   * Steps 1 and 2. Returns null if no slot of the pack can lead to a matching task. The marker that a
+   * retry has left in a slot counts only with `followsRetries`.
+   */
+  readPack(
+    finished: FinishedTasks,
+    head: PackSummary,
+    lookup: RecordLookup,
+    { followsRetries = false } = {},
+  ): FinishedPack | null {
     const { scope, state, sinceMs, untilMs } = this.#filter;
     if (head.untilMs < sinceMs || head.fromMs > untilMs) return null;
-    if (state !== null && !hasState(head, state)) return null;
-    const mayMatch = (group: SlotGroup) => group.state !== 'deleted' && this.#coversSlot(group);
-    if (!head.groups.some(mayMatch)) return null;
+
+    // A retried task has left its line, and may have another state, node or result by now.
+    const hasRetriedTask = followsRetries && head.groups.some((group) => group.state === 'retried');
+    const mayHaveState = (slot: SlotGroup): boolean =>
+      slot.state === 'retried'
+        ? followsRetries
+        : holdsTask(slot.state) && (state === null || slot.state === state);
+    if (!head.groups.some((group) => mayHaveState(group) && this.#coversSlot(group))) return null;
 
     const seesAllTasks = scope === EVERYTHING;
     if (seesAllTasks && !this.#hashes.every((hash) => hasHash(head, hash))) return null;
 
-    // A retried task has left its line, and may have another node or result by now.
-    const hasRetriedTask = head.groups.some((group) => group.state === 'retried');
     const maySkip = this.#testsContent && !hasRetriedTask;
     const lacksHash = (hash: string): boolean => !hasShortHash(head, hash);
     if (maySkip && seesAllTasks && this.#shortHashes.some(lacksHash)) return null;

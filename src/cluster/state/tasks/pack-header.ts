@@ -4,7 +4,7 @@
  * failed tasks of the queue `mail` reads only the packs whose summary has that state and queue.
  */
 
-import type { FullTask, TaskState } from '../../../model/task.ts';
+import type { FullTask } from '../../../model/task.ts';
 import type { TaskKind } from '../../../model/tasks/kind.ts';
 import type { ClusterTime } from '../../../model/time.ts';
 import { getCause } from '../../../model/workflow.ts';
@@ -49,10 +49,6 @@ export const UNTIL_UNDONE: ClusterTime = Number.MAX_SAFE_INTEGER;
 
 /** The `heldUntil` of a tombstone that other tasks need. The leader purges it when none does. */
 export const UNTIL_RELEASED: ClusterTime = UNTIL_UNDONE - 1;
-
-/** Whether the pack may lead to a task in this state. A retried task can be in any state by now. */
-export const hasState = ({ groups }: PackSummary, state: TaskState): boolean =>
-  groups.some((group) => group.state === state || group.state === 'retried');
 
 export const hasHash = ({ hashes }: PackSummary, hash: number): boolean => hashes.includes(hash);
 

@@ -474,7 +474,8 @@ class FinishedScan {
     if (isBeyondPeriod) return 'noPackLeft';
 
     const { first, last } = head;
-    const pack = this.#search.readPack(finished, head, this.#lookup);
+    const followsRetries = this.#mayHaveMissedRetry(state);
+    const pack = this.#search.readPack(finished, head, this.#lookup, { followsRetries });
     if (pack !== null) {
       const hasCheckedAll = this.#addTasks(state, pack, nextSeq);
       if (!hasCheckedAll) return 'pageFull';
@@ -505,7 +506,7 @@ class FinishedScan {
       const task = decode(index);
       if (task !== null) {
         page.addOnce(task);
-      } else if (states[index] === 'retried') {
+      } else if (states[index] === 'retried' && this.#mayHaveMissedRetry(state)) {
         const retried = this.#findMissedRetry(state, ids[index] as TaskId);
         if (retried !== null && canSee(scope, retried)) page.addOnce(retried);
         else if (scope === EVERYTHING) page.checked += 1;
@@ -513,6 +514,11 @@ class FinishedScan {
       this.lastSeq = seq;
     }
     return true;
+  }
+
+  /** A task that was retried before the list began is found in its new place, like a new task. */
+  #mayHaveMissedRetry(state: ClusterState): boolean {
+    return state.maxRetriedSeq > this.#position.queuedSeq;
   }
 
   /**

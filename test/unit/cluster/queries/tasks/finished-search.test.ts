@@ -374,22 +374,50 @@ t.test(
   },
 );
 
+for (const restarts of [false, true])
+  t.test(
+    `a task that is retried between two pages is found, although its line is gone (restart: ${restarts})`,
+    async (t) => {
+      const archive = await Archive.open();
+      const { sim } = archive;
+      await archive.run('n1', createOrders(4, 1));
+      await archive.run('n2', createOrders(4, 1));
+
+      const filter = { ...ANY_TASK, scope: EVERYTHING, group: 'shop-4', text: 'user4@' };
+      const first = await archive.readPage(filter, null, 1, 'newest');
+      await sim.wait(sim.call(sim.leader, 'retryTask', { params: { id: 'n1-0' } }));
+      if (restarts) await archive.restart();
+      const second = await archive.readPage(filter, first.next, 1, 'newest');
+
+      t.same(
+        [...first.tasks, ...second.tasks].map(({ id }) => id),
+        ['n2-0', 'n1-0'],
+      );
+    },
+  );
+
 t.test(
-  'a task that is retried between two pages is found, although its line is gone',
+  'a list reads no markers of earlier retries, even if tasks are submitted meanwhile',
   async (t) => {
     const archive = await Archive.open();
     const { sim } = archive;
-    await archive.run('n1', createOrders(4, 1));
-    await archive.run('n2', createOrders(4, 1));
+    const failure = {
+      ...failWith('no address'),
+      request: { run: { type: 'handler', name: 'mail' } },
+    };
+    for (const node of ['older', 'retried', 'newer']) await archive.run(node, [failure]);
+    await sim.wait(sim.call(sim.leader, 'retryTask', { params: { id: 'retried-0' } }));
 
-    const filter = { ...ANY_TASK, scope: EVERYTHING, group: 'shop-4', text: 'user4@' };
+    const filter = { ...ANY_TASK, scope: EVERYTHING, state: 'failed' } as const;
     const first = await archive.readPage(filter, null, 1, 'newest');
-    await sim.wait(sim.call(sim.leader, 'retryTask', { params: { id: 'n1-0' } }));
-    const second = await archive.readPage(filter, first.next, 1, 'newest');
+    await sim.wait(sim.call(sim.leader, 'submitTask', { body: failure.request }));
+    const decoders = mock.method(FinishedSearch.prototype, 'createDecoder');
+    t.teardown(() => decoders.mock.restore());
+    await archive.readPage(filter, first.next, 1, 'newest');
 
     t.same(
-      [...first.tasks, ...second.tasks].map(({ id }) => id),
-      ['n2-0', 'n1-0'],
+      decoders.mock.calls.map(({ arguments: [pack] }) => pack.header.ids),
+      [['older-0']],
     );
   },
 );

@@ -298,10 +298,11 @@ t.test('the marker of a retry leads to its task only if the list has missed it',
   const body = ids.map((id) => ({ id, run: { type: 'handler', name: 'mail' } }));
   await sim.wait(sim.call(leader, 'submitTasks', { body }));
   await change('cancelTask', ...ids);
-  await change('retryTask', ...ids);
+  await change('retryTask', 'listed');
   await change('cancelTask', 'listed');
   const first = await list({ limit: 1 });
 
+  await change('retryTask', 'missed', 'deleted');
   await change('cancelTask', 'missed', 'deleted');
   await change('deleteTask', 'deleted');
   const rest = await list({ cursor: first.cursor });

@@ -9,9 +9,15 @@ type State = 'pending' | 'delayed' | 'failed';
 const DAY_MS = 86_400_000;
 const PAGE = 50;
 /** A single list is too short for the kernel's count of CPU time, which has steps of 10 ms. */
-const LISTS = 5;
+const LISTS = 20;
 
 async function fail(): Promise<never> {
+  throw new Error('no address');
+}
+
+/** The stack of this error has none of the frames that have called the handler. */
+async function failAfterAwait(): Promise<never> {
+  await null;
   throw new Error('no address');
 }
 
@@ -19,10 +25,15 @@ export const bulk: Group = async ({ site, bull, scaled, runBullProgram }) => {
   const { client } = site;
   const [total, some] = [scaled(5000), scaled(300)];
 
-  async function fill(queue: string, state: State, count: number): Promise<string[]> {
+  async function fill(
+    queue: string,
+    state: State,
+    count: number,
+    handler = fail,
+  ): Promise<string[]> {
     const options = { maxAttempts: 1, ...(state === 'delayed' && { delay: DAY_MS }) };
     const ids = await site.fill(queue, count, () => options);
-    if (state === 'failed') await site.drain(queue, fail);
+    if (state === 'failed') await site.drain(queue, handler);
     return ids;
   }
 
@@ -37,13 +48,16 @@ export const bulk: Group = async ({ site, bull, scaled, runBullProgram }) => {
       state: State,
       count: number,
       call: (queue: string, ids: string[]) => Promise<unknown>,
+      handler = fail,
     ): Measure =>
     async (time) => {
       const queue = site.newName();
-      const ids = await fill(queue, state, count);
+      const ids = await fill(queue, state, count, handler);
       await time(() => call(queue, ids));
       assert.deepEqual(await client.listTasks({ queue, state, limit: 1 }), []);
     };
+  const retryAll = (queue: string) => client.retryTasks({ queue, state: 'failed' });
+  const deleteAll = (queue: string) => client.deleteTasks({ queue });
   const byFilter = (command: string, state: State, ...flags: string[]): Measure =>
     change(state, total, (queue) =>
       site.cli([command, '--queue', queue, '--state', state, ...flags]),
@@ -80,18 +94,24 @@ export const bulk: Group = async ({ site, bull, scaled, runBullProgram }) => {
    * Each retried task leaves a marker. These tasks succeed in their retry, so the list has to pass
    * all their markers before it finds the older failures.
    */
-  const listAfterRetry: Measure = async (time) => {
-    const queue = site.newName();
-    await fill(site.newName(), 'failed', PAGE);
-    await fill(queue, 'failed', total);
-    await client.retryTasks({ queue, state: 'failed' });
-    await site.drain(queue, echo);
+  const listAfterRetry =
+    (list: () => Promise<void>): Measure =>
+    async (time) => {
+      const queue = site.newName();
+      await fill(site.newName(), 'failed', PAGE);
+      await fill(queue, 'failed', total);
+      await client.retryTasks({ queue, state: 'failed' });
+      await site.drain(queue, echo);
 
-    const filter = { state: 'failed', order: 'newest', limit: PAGE } as const;
-    await repeat(LISTS, async () => assert.equal((await client.listTasks(filter)).length, PAGE))(
-      time,
-    );
-  };
+      await repeat(LISTS, list)(time);
+    };
+  async function listFailed(): Promise<void> {
+    const tasks = await client.listTasks({ state: 'failed', order: 'newest', limit: PAGE });
+    assert.equal(tasks.length, PAGE);
+  }
+  async function listBesideSubmit(): Promise<void> {
+    await Promise.all([client.submit('other', 1), listFailed()]);
+  }
   const listInBull = bullmq(async (time) => {
     const queue = bull.queue();
     await bull.fill(queue, total);
@@ -120,9 +140,10 @@ export const bulk: Group = async ({ site, bull, scaled, runBullProgram }) => {
       byIds('cancel', 'pending'),
       eachInProgram('pending', 'remove'),
     ],
+    [`retry ${total}, SDK`, change('failed', total, retryAll), retry],
     [
-      `retry ${total}, SDK`,
-      change('failed', total, (queue) => client.retryTasks({ queue, state: 'failed' })),
+      `retry ${total} that threw after an await, SDK`,
+      change('failed', total, retryAll, failAfterAwait),
       retry,
     ],
     [
@@ -133,13 +154,15 @@ export const bulk: Group = async ({ site, bull, scaled, runBullProgram }) => {
     [`retry ${some} by id, command`, byIds('retry', 'failed'), eachInProgram('failed', 'retry')],
     [
       `list the newest ${PAGE} failed tasks after a retry of ${total}, SDK`,
-      listAfterRetry,
+      listAfterRetry(listFailed),
       listInBull,
     ],
+    ['the same list while tasks are submitted, SDK', listAfterRetry(listBesideSubmit), listInBull],
     [`purge ${total}, SDK`, change('failed', total, purge), clean],
+    [`delete ${total}, SDK`, change('failed', total, deleteAll), clean],
     [
-      `delete ${total}, SDK`,
-      change('failed', total, (queue) => client.deleteTasks({ queue })),
+      `delete ${total} that threw after an await, SDK`,
+      change('failed', total, deleteAll, failAfterAwait),
       clean,
     ],
     [

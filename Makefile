@@ -37,7 +37,9 @@ $(PACKAGE): $(NODE_MODULES) $(PACKAGE_SOURCES)
 
 build: $(PACKAGE) ## write the npm package's code, its declarations and the dashboard to dist/
 
-demo: $(NODE_MODULES) ## hash 5,000 files on a cluster while its leader and a worker are killed
+# The demo keeps a complete installation up to date. Without one, it installs only what it needs.
+demo: $(wildcard $(NODE_MODULES)) ## hash 5,000 files on a cluster while its leader and a worker are killed
+	@test -e $(NODE_MODULES) || node bench/demo/install.ts
 	node bench/demo/demo.ts
 
 chat: build ## install and start the chat of examples/ai-agent, in .out/chat

@@ -1,7 +1,9 @@
-import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
+import { hash } from 'node:crypto';
+import { mkdirSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { cpus, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
+import { writeBundles } from '../../src/build/bundle.ts';
 import { ProgressBar } from '../../src/cli/lib/text/progress-bar.ts';
 import { QuorateClient } from '../../src/client/index.ts';
 import { sleep, systemClock } from '../../src/shared/clock.ts';
@@ -20,7 +22,6 @@ import {
   type TaskRecord,
 } from '../../test/support/demo/verdict.ts';
 import {
-  digestAll,
   filesBelow,
   getTask,
   HASH_COMMAND,
@@ -54,6 +55,8 @@ const BATCHES_AT_ONCE = 4;
  * still arriving when the leader is killed.
  */
 const MAX_OPEN_SHARE = 0.1;
+/** Half of the default, because the demo ends only when the killed worker's lease has run out. */
+const LEASE_SECONDS = 3;
 const POLL_MS = 50;
 const PROBE_PAUSE_MS = 5;
 const DEADLINE_MS = 180_000;
@@ -140,12 +143,15 @@ class Demo {
       `${formatCount(files.length)} files under node_modules, each through a handler; ${formatCount(pieces.length - files.length)} of them through ${HASH_COMMAND[0]} as well`,
     );
 
+    const command = await this.#bundleCommand();
     const startedMs = systemClock.nowMs();
     const cluster = await LocalCluster.start({
       managers: 3,
       plainText: 'the demo shows the cluster of quorate dev',
       workers: ['node-1', 'node-2', 'node-3', 'node-4'],
       directory: this.#directory,
+      mainOf: () => command,
+      managerArgs: ['--lease', `${LEASE_SECONDS}s`],
       workerArgs: ['--handlers', join(import.meta.dirname, 'handlers.ts'), '--slots', '32'],
       env: { QUORATE_DEMO_JOURNAL: this.#journal },
     });
@@ -162,6 +168,21 @@ class Demo {
       this.#bar?.stop();
       await client.close();
     }
+  }
+
+  /**
+   * Returns the path of the command. Bundling it takes less time than seven processes need to strip
+   * the types of the sources. Each run has its own bundle, which therefore cannot be stale.
+   */
+  async #bundleCommand(): Promise<string> {
+    // The bundle must find the clone's node_modules.
+    const parent = join(packageRoot(), '.out');
+    mkdirSync(parent, { recursive: true });
+    const root = mkdtempSync(join(parent, 'demo-'));
+    process.once('exit', () => rmSync(root, { recursive: true, force: true }));
+
+    await writeBundles(join(root, 'dist'), {});
+    return join(root, 'dist/bin/quorate.js');
   }
 
   async #work(
@@ -200,15 +221,7 @@ class Demo {
     );
     const { killedMs, before, leader, worker } = await trouble;
 
-    let counted = 0;
-    const counting = new ProgressBar('files counted again', () => ({
-      done: counted,
-      total: files.length,
-      note: '',
-    }));
-    const digests = await digestAll(files, 4, () => {
-      counted += 1;
-    }).finally(() => counting.stop());
+    const digests = new Map(files.map((path) => [path, hash('sha256', readFileSync(path))]));
 
     await this.#until('all managers are at the same revision', () => sameRevision(cluster));
     const managers = await everyView(cluster);
@@ -372,7 +385,7 @@ class Demo {
 
     await cluster.kill(busy);
     this.#say(
-      `${colorize(process.stderr, 'red', 'SIGKILL')} to worker ${worker}: its tasks are reassigned when its lease expires`,
+      `${colorize(process.stderr, 'red', 'SIGKILL')} to worker ${worker}: its tasks are reassigned when its lease expires, which the demo has shortened to ${LEASE_SECONDS} s`,
     );
     return worker;
   }

@@ -1,13 +1,13 @@
-import { createHash } from 'node:crypto';
-import { appendFileSync, createReadStream } from 'node:fs';
-import { readFile, stat } from 'node:fs/promises';
+import { hash } from 'node:crypto';
+import { appendFileSync } from 'node:fs';
+import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { defineHandlers } from '../../src/worker/index.ts';
+import type { Handlers } from '../../src/worker/index.ts';
 
-/** The demo's handlers. `quorate worker --handlers` loads this file. */
-
-/** Files larger than this many bytes are streamed. */
-const MAX_WHOLE_FILE = 1 << 20;
+/**
+ * The demo's handlers. `quorate worker --handlers` loads this file. It imports only types from the
+ * sources, because the workers run a bundle.
+ */
 
 const directory = process.env['QUORATE_DEMO_JOURNAL'];
 const journal = directory === undefined ? null : join(directory, `${process.pid}.ndjson`);
@@ -21,17 +21,12 @@ function note(what: 'begin' | 'end', taskId: string, epoch: number): void {
     appendFileSync(journal, `${JSON.stringify({ taskId, epoch, what, pid: process.pid })}\n`);
 }
 
-export default defineHandlers({
+export default {
   sha256: async ({ path }: { readonly path: string }, { signal, epoch, taskId }) => {
     note('begin', taskId, epoch);
-    const hash = createHash('sha256');
-    if ((await stat(path)).size <= MAX_WHOLE_FILE) hash.update(await readFile(path, { signal }));
-    else
-      for await (const chunk of createReadStream(path, { signal, highWaterMark: 1 << 18 }))
-        hash.update(chunk as Uint8Array);
-    const sha256 = hash.digest('hex');
+    const sha256 = hash('sha256', await readFile(path, { signal }));
     note('end', taskId, epoch);
     return { sha256 };
   },
   probe: async () => null,
-});
+} satisfies Handlers;

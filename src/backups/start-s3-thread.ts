@@ -1,5 +1,5 @@
 /**
- * In the published bundle, src/build/library.ts replaces this module with a module that contains
+ * In the published bundle, src/build/bundle.ts replaces this module with a module that contains
  * the thread's code, so that the code survives an application's bundler.
  */
 import { Worker as Thread, type WorkerOptions } from 'node:worker_threads';

@@ -1,6 +1,9 @@
 import { statSync } from 'node:fs';
 import { relative } from 'node:path';
 
+/** Users' compilers need no option for an import that names a `.js` file. */
+export const toJavaScript = (path: string): string => path.replace(/\.ts$/, '.js');
+
 /** The package of a bundled file, or the folder of one of our own, such as `manager` or `raft`. */
 function getArea(id: string): string {
   const path = relative('.', id).replaceAll('\\', '/');

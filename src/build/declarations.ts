@@ -1,4 +1,5 @@
 /** Writes the declarations that the public entry points need, as users get them in dist/types. */
+
 import { execFileSync } from 'node:child_process';
 import {
   mkdirSync,
@@ -10,6 +11,7 @@ import {
 import { tmpdir } from 'node:os';
 import { dirname, join, relative } from 'node:path';
 import { packageRoot } from '../shared/package.ts';
+import { toJavaScript } from './chunk-names.ts';
 import { addDocstrings } from './docstrings.ts';
 import { INSTALLED } from './packages.ts';
 
@@ -21,8 +23,6 @@ const BUNDLED: Record<string, string> = {
 /** Matches the name of the module in an import or export, such as `./errors.ts`. */
 const SPECIFIER = /(?<=^(?:import|export|\}).* from ['"]|^import ['"]|import\(['"])[^'"]+/gm;
 
-/** Users' compilers need no option for an import that names a `.js` file. */
-export const toJavaScript = (path: string): string => path.replace(/\.ts$/, '.js');
 const toDeclaration = (module: string): string => module.replace(/\.(m?)js$/, '.d.$1ts');
 
 /** The types of the schemas are nested so deeply that tabs save about 270 KiB of the package. */

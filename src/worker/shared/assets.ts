@@ -1,5 +1,5 @@
 /**
- * The files that a worker loads at run time. In the published bundle, src/build/library.ts
+ * The files that a worker loads at run time. In the published bundle, src/build/bundle.ts
  * replaces this module with one that contains them, so that they survive an application's bundler.
  */
 import { readdirSync, readFileSync } from 'node:fs';

@@ -1,6 +1,4 @@
 import { spawnSync } from 'node:child_process';
-import { createHash } from 'node:crypto';
-import { createReadStream } from 'node:fs';
 import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { TaskRequest } from '../../../src/protocol/schemas/task-requests.ts';
@@ -84,25 +82,4 @@ export function getDigest(
   const value = result.value as { readonly sha256?: unknown } | null;
   if (typeof value?.sha256 === 'string') return value.sha256;
   return /^\\?([0-9a-f]{64}) /.exec(result.output)?.[1] ?? null;
-}
-
-/** Computes the expected digests by reading every file in this process. */
-export async function digestAll(
-  paths: Iterable<string>,
-  atOnce: number,
-  onEach: () => void,
-): Promise<Map<string, string>> {
-  const digests = new Map<string, string>();
-  const queue = paths[Symbol.iterator]();
-  const digestRemaining = async (): Promise<void> => {
-    for (let next = queue.next(); next.done !== true; next = queue.next()) {
-      const hash = createHash('sha256');
-      for await (const chunk of createReadStream(next.value, { highWaterMark: 1 << 18 }))
-        hash.update(chunk as Uint8Array);
-      digests.set(next.value, hash.digest('hex'));
-      onEach();
-    }
-  };
-  await Promise.all(Array.from({ length: atOnce }, digestRemaining));
-  return digests;
 }

@@ -12,7 +12,7 @@ STEPS = 1000
 # Each element of the array gets one line of params.txt.
 rate = float(os.environ["QUORATE_ARRAY_INPUT"])
 
-Path("out").mkdir()
+Path("out").mkdir(exist_ok=True)
 with open("out/orbit.csv", "w", newline="") as file:
     rows = csv.writer(file)
     rows.writerow(["step", "population"])

@@ -38,8 +38,8 @@ def pack_files(
 
     A path inside `cwd` keeps its place. A file outside, or the content of a folder outside, goes to
     the top. Unless you name them, these are left out: what git ignores, .git, .env files and the
-    folders that --output-dir has written. `on_left_out` gets their paths. By default, .env files
-    cause a warning.
+    folders that --output-dir has written. If you name a folder that git ignores, git's rules do not
+    apply inside it. `on_left_out` gets the paths. By default, .env files cause a warning.
 
     Raises OSError, and QuorateError: bodyTooLarge, invalidRequest.
     """
@@ -76,7 +76,8 @@ class _Selection:
             if place != Path():
                 self._add(place, real)
             if real.is_dir():
-                self._add_content(place, source, IgnoreRules.load(source, cwd if is_inside else source))
+                rules = IgnoreRules.load_for_named(source, cwd if is_inside else source)
+                self._add_content(place, source, rules)
 
     def _add(self, place: Path, source: Path) -> None:
         other = self.files.setdefault(place.as_posix(), source)
@@ -85,22 +86,23 @@ class _Selection:
         if len(self.files) > _MAX_ENTRIES:
             raise _too_large(self.files, f"are more than {_MAX_ENTRIES:,}")
 
-    def _add_content(self, place: Path, directory: Path, rules: IgnoreRules) -> None:
+    def _add_content(self, place: Path, directory: Path, rules: IgnoreRules | None) -> None:
         for source in directory.iterdir():
             if source in self._named:
                 continue
 
             is_directory = source.is_dir() and not source.is_symlink()
             is_special = not (is_directory or source.is_file() or source.is_symlink())
-            is_output = is_directory and (source / _OUTPUT_MARK).exists()
             is_private = source.name == ".git" or _ENV_FILE.search(source.name)
-            if is_special or is_output or is_private or rules.is_ignored(source, is_directory):
+            is_ignored = rules is not None and rules.is_ignored(source, is_directory)
+            # The mark comes last, because we may have no right to look into an ignored folder.
+            if is_special or is_private or is_ignored or (is_directory and (source / _OUTPUT_MARK).exists()):
                 self.left_out.append((place / source.name).as_posix())
                 continue
 
             self._add(place / source.name, source)
             if is_directory:
-                self._add_content(place / source.name, source, rules.enter(source))
+                self._add_content(place / source.name, source, rules and rules.enter(source))
 
 
 def _compress(files: dict[str, Path]) -> bytes:

@@ -8,6 +8,8 @@ import subprocess
 from pathlib import Path
 from typing import NamedTuple
 
+from .._errors import QuorateError
+
 # The parts of a pattern: ** as a whole name, an escape, a class such as [a-z], or a character.
 _TOKEN = re.compile(r"(?<![^/])\*\*(?:/|$)|\\.|\[[!^]?\]?[^\]]*\]|.")
 _WILDCARDS = {"**/": "(?:.*/)?", "**": ".*", "*": "[^/]*", "?": "[^/]"}
@@ -31,9 +33,21 @@ class IgnoreRules(NamedTuple):
     def load(directory: Path, top: Path) -> IgnoreRules:
         """Returns the rules inside `directory`. Outside a repository, no rule above `top` applies."""
         listed = _ask_git(directory)
-        if listed is not None:
-            return IgnoreRules(listed, [])
+        return IgnoreRules.read_files(directory, top) if listed is None else IgnoreRules(listed, [])
 
+    @staticmethod
+    def load_for_named(directory: Path, top: Path) -> IgnoreRules | None:
+        """Returns None if `directory`, or a folder between `top` and it, is ignored."""
+        chain = [directory, *directory.parents]
+        for path in chain[: chain.index(top)]:
+            # Git does not list an ignored folder that has a tracked file, such as .gitkeep.
+            sources = (IgnoreRules.load(path.parent, top), IgnoreRules.read_files(path.parent, top))
+            if any(rules.is_ignored(path, True) for rules in sources):
+                return None
+        return IgnoreRules.load(directory, top)
+
+    @staticmethod
+    def read_files(directory: Path, top: Path) -> IgnoreRules:
         chain = [directory, *directory.parents]
         first = next(filter(_is_repository, chain), top)
         folders = reversed(chain[: chain.index(first) + 1])
@@ -62,7 +76,11 @@ def _ask_git(directory: Path) -> set[Path] | None:
     env = {name: value for name, value in os.environ.items() if name not in _HOOK_VARIABLES}
     try:
         output = subprocess.run(command, cwd=directory, env=env, capture_output=True, check=True).stdout
-    except (OSError, subprocess.CalledProcessError):
+    except (OSError, subprocess.CalledProcessError) as error:
+        # Git refuses the repository of another user, whose rules .gitignore alone does not tell.
+        reason = os.fsdecode(getattr(error, "stderr", b"")).strip()
+        if "safe.directory" in reason:
+            raise QuorateError(f"cannot send: git says: {reason}", code="invalidRequest") from None
         return None
 
     paths = [os.fsdecode(path) for path in output.split(b"\0") if path]

@@ -23,13 +23,31 @@ interface Pattern {
   readonly needsDirectory: boolean;
 }
 
+const NO_RULES: IgnoreRules = { isIgnored: () => false, enter: async () => NO_RULES };
+
 const isRepository = (directory: string): boolean => existsSync(join(directory, '.git'));
 
 /** Returns the rules inside `directory`. Outside a repository, no rule above `top` applies. */
-export async function loadIgnoreRules(directory: string, top = directory): Promise<IgnoreRules> {
+async function loadIgnoreRules(directory: string, top = directory): Promise<IgnoreRules> {
   const ignored = await askGit(directory);
-  if (ignored !== null) return fromList(ignored);
+  return ignored === null ? readIgnoreFiles(directory, top) : fromList(ignored);
+}
 
+/**
+ * Returns the rules inside a folder that was named. No rule applies if that folder, or a folder
+ * between `top` and it, is ignored, because the user then wants what git does not have.
+ */
+export async function loadRulesOfNamed(directory: string, top: string): Promise<IgnoreRules> {
+  for (let path = directory; relative(top, path) !== ''; path = dirname(path)) {
+    const parent = dirname(path);
+    // Git does not list an ignored folder that has a tracked file, such as `.gitkeep`.
+    const sources = [await loadIgnoreRules(parent, top), await readIgnoreFiles(parent, top)];
+    if (sources.some((rules) => rules.isIgnored(path, true))) return NO_RULES;
+  }
+  return loadIgnoreRules(directory, top);
+}
+
+async function readIgnoreFiles(directory: string, top: string): Promise<IgnoreRules> {
   const chain = [directory];
   for (let path = directory; !isRepository(path) && path !== dirname(path); path = dirname(path))
     chain.unshift(dirname(path));
@@ -52,7 +70,11 @@ async function askGit(directory: string): Promise<Set<string> | null> {
     cwd: directory,
     env,
     maxBuffer: 256 << 20,
-  }).catch(() => null);
+  }).catch(({ stderr = '' }: { stderr?: string }) => {
+    // Git refuses the repository of another user, whose rules `.gitignore` alone does not tell.
+    if (stderr.includes('safe.directory')) throw new Error(`git says: ${stderr.trim()}`);
+    return null;
+  });
 
   const paths = response?.stdout.split('\0').filter(Boolean);
   // `./` stands for the folder itself, and then git says nothing about what is inside.

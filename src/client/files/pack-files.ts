@@ -17,7 +17,8 @@ export interface PackOptions {
  *
  * A path inside `cwd` keeps its place. A file outside, or the content of a folder outside, goes to
  * the top. Unless you name them, these are left out: what git ignores, `.git`, `.env` files and the
- * folders that `--output-dir` has written.
+ * folders that `--output-dir` has written. If you name a folder that git ignores, git's rules do not
+ * apply inside it.
  *
  * @throws QuorateError bodyTooLarge above 8 MiB packed; invalidRequest for a path that cannot be
  * read, or a link out of the folder.

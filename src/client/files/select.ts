@@ -7,7 +7,7 @@ import { existsSync, type Stats } from 'node:fs';
 import { lstat, readdir, realpath, stat } from 'node:fs/promises';
 import { basename, dirname, isAbsolute, join, posix, relative, resolve, sep } from 'node:path';
 import { MAX_ARCHIVE_ENTRIES, OUTPUT_MARK } from '../../model/tasks/archive.ts';
-import { type IgnoreRules, loadIgnoreRules } from './ignored.ts';
+import { type IgnoreRules, loadRulesOfNamed } from './ignored.ts';
 
 export const isEnvFile = (path: string): boolean => /(^|\/)\.env\.[^/]*$|\.env$/.test(path);
 
@@ -75,7 +75,7 @@ export async function selectFiles(
 
     if (path !== '') add(path, await realpath(source), stats);
     if (stats.isDirectory())
-      await addContent(path, source, await loadIgnoreRules(source, isInside ? cwd : source));
+      await addContent(path, source, await loadRulesOfNamed(source, isInside ? cwd : source));
   }
   leftOut.sort();
   return selection;

@@ -1,7 +1,7 @@
 /** The SDK and the Python client follow the same rules, so each case runs on both. */
-import { execFileSync, spawnSync } from 'node:child_process';
+import { execFileSync, execSync, spawnSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import { lstatSync, lutimesSync, mkdirSync, symlinkSync, utimesSync, writeFileSync } from 'node:fs';
+import { chmodSync, lstatSync, lutimesSync, mkdirSync, symlinkSync, utimesSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { createGunzip } from 'node:zlib';
 import { packFiles } from '../../../src/client/index.ts';
@@ -93,6 +93,48 @@ for (const [name, pack, options] of [
       t.same(await listFiles(await pack(root, 'lib')), ['lib/main.py']);
     },
   );
+
+  t.test(`${name} sends an ignored folder whole if it is named`, { ...options }, async (t) => {
+    const whole = ['data/.gitkeep', 'data/a.csv', 'modules/m/dist/a.js'];
+    const others = ['data/.env', 'data/out/.quorate-output', 'src/b.csv', 'src/main.py'];
+    const root = createFolder(t, {
+      ...Object.fromEntries([...whole, ...others].map((path) => [path, ''])),
+      '.gitignore': '/data/\n*.csv\nmodules\ndist',
+    });
+
+    for (const hasRepository of [false, true]) {
+      if (hasRepository) execSync('git init -q && git add -f data/.gitkeep', { cwd: root });
+      const named = await pack(root, 'data', 'modules/m', 'src');
+      t.same(await listFiles(named), [...whole, 'src/main.py']);
+    }
+
+    writeFileSync(join(root, '.git/info/exclude'), 'src');
+    t.same(await listFiles(await pack(root, 'src')), ['src/b.csv', 'src/main.py']);
+    t.same(await listFiles(await pack(join(root, 'src'), '.')), ['main.py'], 'but never .');
+  });
+
+  t.test(`${name} fails if git refuses the repository`, { ...options }, async (t) => {
+    const root = createFolder(t, { a: '' });
+    execFileSync('git', ['init', '-q'], { cwd: root });
+    const variables = {
+      GIT_TEST_ASSUME_DIFFERENT_OWNER: '1',
+      GIT_CONFIG_GLOBAL: '/dev/null',
+      GIT_CONFIG_NOSYSTEM: '1',
+    };
+    Object.assign(process.env, variables);
+    t.teardown(() => {
+      for (const variable of Object.keys(variables)) delete process.env[variable];
+    });
+
+    await t.rejects(pack(root, '.'), { message: /cannot send: git says: .*safe\.directory/s });
+  });
+
+  t.test(`${name} does not look into an ignored folder`, { ...options }, async (t) => {
+    const root = createFolder(t, { '.gitignore': 'pgdata/', 'pgdata/base': '' });
+    chmodSync(join(root, 'pgdata'), 0);
+    const packed = await pack(root, '.').finally(() => chmodSync(join(root, 'pgdata'), 0o700));
+    t.same(packed.leftOut, ['pgdata']);
+  });
 
   t.test(`${name} packs equal files into an equal archive`, { ...options }, async (t) => {
     const files = { a: 'a', 'b/c': randomBytes(100_000) };

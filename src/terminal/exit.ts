@@ -57,6 +57,17 @@ export class ExitError extends Error {
   }
 }
 
+/**
+ * Lets the process die of `signal` when it has cleaned up. After Ctrl-C, a shell continues its
+ * script if the command merely exits, even with 130.
+ */
+export function raiseAtExit(signal: NodeJS.Signals): void {
+  process.once('exit', () => {
+    process.removeAllListeners(signal);
+    process.kill(process.pid, signal);
+  });
+}
+
 export function toExitCode(error: unknown): number {
   if (error instanceof ExitError) return error.exitCode;
   if (error instanceof UsageError) return EXIT.usage;

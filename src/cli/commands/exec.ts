@@ -3,7 +3,7 @@ import { constants } from 'node:os';
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.ts';
 import { QuorateError } from '../../protocol/errors.ts';
-import { EXIT, ExitError, formatError } from '../../terminal/exit.ts';
+import { EXIT, ExitError, formatError, raiseAtExit } from '../../terminal/exit.ts';
 import { continueOnOutputError, printJson, printStderr } from '../../terminal/output.ts';
 import { resolveId } from '../lib/application-names.ts';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.ts';
@@ -47,7 +47,10 @@ async function exec(client: Client, id: string, command: string[], flags: Flags)
 
   const stop = new AbortController();
   for (const name of SIGNALS)
-    process.once(name, () => stop.abort(new ExitError(128 + constants.signals[name])));
+    process.once(name, () => {
+      raiseAtExit(name);
+      stop.abort(new ExitError(128 + constants.signals[name]));
+    });
   continueOnOutputError('the command is killed');
 
   try {

@@ -1,7 +1,7 @@
 /**
  * Runs the commands of the CLI as real processes against one cluster, and checks their output and
  * exit codes. The subtests run in order, and several look at the finished task `with-env`. Exit
- * code 2 means wrong usage, 4 not found, 5 a conflict, 74 failed output, and 130 Ctrl-C.
+ * code 2 means wrong usage, 4 not found, 5 a conflict, and 74 failed output.
  */
 import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -220,7 +220,7 @@ t.test('the CLI commands', async (t) => {
 
       call.process.kill('SIGINT');
       const ended = await waitForExit('run to exit', call);
-      t.equal(ended.code, 130, ended.stderr);
+      t.equal(ended.signal, 'SIGINT', ended.stderr);
       t.match(ended.stderr, /cancelled after/);
       t.match(await cluster.client.getTask('interrupted'), {
         state: 'cancelled',
@@ -246,7 +246,7 @@ t.test('the CLI commands', async (t) => {
 
       for (const call of [await startRun(), await startRun()]) {
         call.process.kill('SIGINT');
-        t.match(await waitForExit('run to exit', call), { code: 130, stderr: /left before/ });
+        t.match(await waitForExit('run to exit', call), { signal: 'SIGINT', stderr: /left before/ });
         t.equal((await cluster.client.getTask(id)).state, 'pending');
       }
       await cluster.client.cancel(id);
@@ -261,7 +261,7 @@ t.test('the CLI commands', async (t) => {
       call.stderr,
     );
     call.process.kill('SIGINT');
-    t.equal((await waitForExit('run to exit', call)).code, 130);
+    t.equal((await waitForExit('run to exit', call)).signal, 'SIGINT');
   });
 
   await t.test(
@@ -317,7 +317,7 @@ t.test('the CLI commands', async (t) => {
       call.process.kill('SIGINT');
       const left = await waitForExit('run to exit', call);
       t.match(left, {
-        code: 130,
+        signal: 'SIGINT',
         stderr: /left before task stubborn was finished: 'quorate tasks stubborn' shows it/,
       });
 
@@ -345,7 +345,7 @@ t.test('the CLI commands', async (t) => {
 
     call.process.kill('SIGINT');
     const ended = await waitForExit('run to exit', call);
-    t.match(ended, { code: 130, stderr: /waiting cancelled after/ });
+    t.match(ended, { signal: 'SIGINT', stderr: /waiting cancelled after/ });
     t.notMatch(ended.stderr, /error/);
   });
 
@@ -372,7 +372,7 @@ t.test('the CLI commands', async (t) => {
 
       proxy.release();
       t.match(await waitForExit('run to exit', first), {
-        code: 130,
+        signal: 'SIGINT',
         stderr: new RegExp(`${taskId} cancelled after`),
       });
       t.match(await cluster.client.getTask(taskId), { state: 'cancelled' });
@@ -388,7 +388,7 @@ t.test('the CLI commands', async (t) => {
       await outwaitRepeats();
       second.process.kill('SIGTERM');
       t.match(await waitForExit('run to exit', second), {
-        code: 130,
+        signal: 'SIGINT',
         stderr: /^left before task [0-9a-f-]{36} was finished/m,
       });
     },

@@ -135,7 +135,7 @@ t.test('the command line, programs and threads, with TLS', async (t) => {
   const interrupted = cluster.startCli(...'run --id c --array 1-2 -- sleep 1000'.split(' '));
   await waitFor('a running element', () => interrupted.stderr().includes('c:1 running'));
   interrupted.process.kill('SIGINT');
-  t.match(await interrupted.done, { code: 130 });
+  t.match(await interrupted.done, { signal: 'SIGINT' });
   t.match(await cluster.client.workflows.get('c'), { counts: { cancelled: 2 } });
 });
 

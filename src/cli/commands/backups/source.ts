@@ -30,7 +30,7 @@ import {
   type StoreAddress,
   type StoredBackup,
 } from '../../../model/backups/store.ts';
-import { UsageError } from '../../../terminal/exit.ts';
+import { raiseAtExit, UsageError } from '../../../terminal/exit.ts';
 import { formatTime, printStderr } from '../../../terminal/output.ts';
 import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.ts';
 import { downloadBackup, withProgress } from './files.ts';
@@ -189,7 +189,10 @@ export async function withDownloadedBackup(
   // The decrypted state must not stay behind if the user interrupts the restore.
   process.once('exit', remove);
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const)
-    process.once(signal, () => process.exit(128 + constants.signals[signal]));
+    process.once(signal, () => {
+      raiseAtExit(signal);
+      process.exit(128 + constants.signals[signal]);
+    });
 
   const file = join(directory, 'backup');
   await withStore(storeUrl, flags, async (store) => {

@@ -15,7 +15,7 @@ import { QuorateError } from '../../../protocol/errors.ts';
 import type { TaskView } from '../../../protocol/schemas/tasks.ts';
 import { systemClock, type Timer } from '../../../shared/clock.ts';
 import { createDuplicateCheck } from '../../../shared/repeated-signals.ts';
-import { formatError } from '../../../terminal/exit.ts';
+import { formatError, raiseAtExit } from '../../../terminal/exit.ts';
 import { printStderr } from '../../../terminal/output.ts';
 
 /** How long to wait for the task to end after Ctrl-C, in addition to the task's stop timeout. */
@@ -68,8 +68,9 @@ export class Interruption {
     process.off('SIGINT', this.#onInterrupt).off('SIGTERM', this.#onInterrupt);
   }
 
-  readonly #onInterrupt = (): void => {
+  readonly #onInterrupt = (signal: NodeJS.Signals): void => {
     if (this.#isDuplicate()) return;
+    raiseAtExit(signal);
     if (this.#isCancelRequested || this.#phase === 'shared') {
       this.#leave.abort();
       return;

@@ -97,7 +97,7 @@ async function run(argv: string[], flags: Flags): Promise<void> {
   const [program = ''] = argv;
   if (CANNOT_START_CODES.includes(exitCode) && isWorkflowFile(program))
     printStderr(`if ${program} is a workflow, write: ${shell`quorate run --file ${program}`}`);
-  explainUnreadableStdin(request, exitCode);
+  explainUnreadableStdin(request, flags, exitCode);
   if (exitCode !== EXIT.ok) throw new ExitError(exitCode);
 }
 

@@ -27,7 +27,7 @@ import { parseId } from '../lib/flags/parse.ts';
 import { refuseFlags } from '../lib/flags/unused-flags.ts';
 import { addTaskOptions, buildTaskRequest, type TaskFlags } from '../lib/tasks/flags.ts';
 import { withSentFiles } from '../lib/tasks/send.ts';
-import { noteUnsentStdin } from '../lib/tasks/unsent-stdin.ts';
+import { guardEachLine, noteUnsentStdin } from '../lib/tasks/unsent-stdin.ts';
 import { formatRun } from '../lib/text/describe.ts';
 import { column, formatFields, numberColumn } from '../lib/text/table.ts';
 import { readWorkflowFile } from '../lib/workflows/file.ts';
@@ -169,7 +169,7 @@ async function upsertSchedule(
     const schedule = await client.schedules
       .upsert(parseId(scheduleId, 'schedule'), {
         ...options,
-        ...('tasks' in work ? { workflow: work } : { task: work }),
+        ...('tasks' in work ? { workflow: work } : { task: guardEachLine(work, flags) }),
       })
       .catch((error: unknown) => {
         throw fromFile?.file.locate(error, 'workflow') ?? error;

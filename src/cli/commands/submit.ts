@@ -133,11 +133,11 @@ async function submitOne(given: IdentifiedRequest, flags: Flags): Promise<void> 
 
     printResult(flags, task, formatFinalState);
     if (task.state !== 'succeeded') throw new ExitError(EXIT.failed);
-  }).catch((error: unknown) => explainAndThrow(request, error));
+  }).catch((error: unknown) => explainAndThrow(request, flags, error));
 }
 
-function explainAndThrow(job: IdentifiedRequest | WorkflowRequest, error: unknown): never {
-  if (error instanceof ExitError) explainUnreadableStdin(job, EXIT.failed);
+function explainAndThrow(job: IdentifiedRequest | WorkflowRequest, flags: Flags, error: unknown): never {
+  if (error instanceof ExitError) explainUnreadableStdin(job, flags, EXIT.failed);
   throw error;
 }
 
@@ -149,7 +149,7 @@ async function submitWorkflow(given: WorkflowRequest, flags: Flags): Promise<voi
     continueOnOutputError(`workflow ${view.id} was submitted`);
     if (flags.wait === true) await waitForWorkflow(client, view.id, flags);
     else printResult(flags, view, view.id);
-  }).catch((error: unknown) => explainAndThrow(request, error));
+  }).catch((error: unknown) => explainAndThrow(request, flags, error));
 }
 
 async function waitForWorkflow(client: Client, id: string, { json = false }: Flags): Promise<void> {

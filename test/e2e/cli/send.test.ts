@@ -88,10 +88,26 @@ t.test('programs', async (t) => {
     },
   );
 
+  await t.test('the programs of --each-line cannot read stdin', async (t) => {
+    const refused = { code: 1, stderr: /\$QUORATE_ARRAY_INPUT/ };
+    t.match(await sh('seq 1 | quorate run --each-line - -- sha256sum'), refused);
+    t.match(await sh('quorate submit --wait --max-attempts 1 --each-line .env -- cat'), refused);
+
+    await sh('quorate schedules add lines --every 1d --max-attempts 1 --each-line .env -- cat');
+    const { id } = await cluster.client.schedules.run('lines');
+    t.match(await cluster.client.waitFor(id), { state: 'failed' });
+  });
+
+  await t.test('a list may be larger than a task', async (t) => {
+    const submit = 'quorate submit --id long --delay 1h --each-line - -- true';
+    t.match(await sh(`seq -f %020000.0f 100 | ${submit}`), { code: 0 });
+    t.match(await cluster.client.workflows.get('long'), { size: 100 });
+  });
+
   await t.test('a program reads an empty input if ours is empty, or used up', async (t) => {
     const empty = { code: 0, stdout: /\b0\n$/, stderr: '' };
     t.match(await sh('quorate run -q -- wc -c <lib/data.copy'), empty);
-    t.match(await sh('seq 1 | quorate run -q --each-line - -- wc -c'), empty);
+    t.match(await sh('quorate run -q --each-line .env --stdin -- wc -c'), empty);
     t.match(await sh("echo 'tasks: [{id: a, run: wc -c}]' | quorate run -q --file -"), empty);
 
     await sh(': | quorate submit --id cron -- wc -c');

@@ -10,6 +10,7 @@ import { CONDITIONS } from '../../../model/task.ts';
 import { shell } from '../../../model/text/shell.ts';
 import type { TaskRequest } from '../../../protocol/schemas/task-requests.ts';
 import { keepElementTexts, keepInputText } from '../../../shared/input-texts.ts';
+import { MAX_WORKFLOW_BYTES } from '../../../model/workflow.ts';
 import { readTextFile, STDIN } from '../../../shared/text-file.ts';
 import { UsageError } from '../../../terminal/exit.ts';
 import { collect } from '../command.ts';
@@ -149,7 +150,7 @@ function parseArray(flags: TaskFlags): NonNullable<TaskRequest['array']> | null 
 function readInputLines(path: string): string[] {
   let text: string;
   try {
-    text = readTextFile(path === '-' ? STDIN : path);
+    text = readTextFile(path === '-' ? STDIN : path, MAX_WORKFLOW_BYTES);
   } catch (error) {
     throw new UsageError(`--each-line ${path}: ${(error as Error).message}`);
   }

@@ -54,6 +54,13 @@ export function noteUnsentStdin(job: Job, flags: FlagValues): void {
   if (mayMissInput) printStderr(`stdin is not sent: ${getAdvice(job)} if the command reads it`);
 }
 
+const withUnreadableStdin = <Work extends Job>(job: Work): Work =>
+  mapPrograms(job, (run) => ({ stdin: 'unreadable', ...run }));
+
+/** People expect the line as an argument, and `sha256sum` must then not hash an empty input. */
+export const guardEachLine = <Work extends Job>(job: Work, { eachLine }: FlagValues): Work =>
+  eachLine === undefined ? job : withUnreadableStdin(job);
+
 /**
  * Makes the stdin of the job's programs unreadable, if ours is not sent. A pipe counts only if this
  * command waits for the job, because otherwise nobody would be told why a program has failed.
@@ -65,21 +72,24 @@ export function guardStdin<Work extends Job>(
 ): Work {
   noteUnsentStdin(job, flags);
   const unsent = findUnsentStdin(flags);
-  if (unsent === null || (unsent === 'pipe' && !waits)) return job;
-  return mapPrograms(job, (run) => ({ stdin: 'unreadable', ...run }));
+  if (unsent === null || (unsent === 'pipe' && !waits)) return guardEachLine(job, flags);
+  return withUnreadableStdin(job);
 }
 
 /**
  * Programs word the error of a read in many ways, so the hint follows each failure of their own. It
  * names /dev/null too, because --stdin would wait for ever on the open pipe of a parent process.
  */
-export function explainUnreadableStdin(job: Job, exitCode: number): void {
+export function explainUnreadableStdin(job: Job, flags: FlagValues, exitCode: number): void {
   const isOwnFailure =
     exitCode !== EXIT.ok && exitCode !== EXIT.outputFailed && exitCode < EXIT.timedOut;
-  if (isOwnFailure && hasUnreadableStdin(job))
-    printStderr(
-      `if the command has failed to read its stdin, ${getAdvice(job)}, or add </dev/null for an empty input`,
-    );
+  if (!isOwnFailure || !hasUnreadableStdin(job)) return;
+
+  const advice =
+    flags['eachLine'] === undefined
+      ? `${getAdvice(job)}, or add </dev/null for an empty input`
+      : `pass it the line, as in: sh -c 'gzip -c "$QUORATE_ARRAY_INPUT"'. Only --stdin gives it an input`;
+  printStderr(`if the command has failed to read its stdin, ${advice}`);
 }
 
 /** Until its upgrade is finished, a cluster refuses an unreadable stdin, and gets the job without. */

@@ -80,6 +80,19 @@ t.test('the exit code says whether stdout is whole', async (t) => {
     });
   });
 
+  await t.test('an array', async (t) => {
+    const array = ['--array', '1-3', '--max-attempts', '2'];
+    const succeeds = '[ $QUORATE_ARRAY_INDEX$QUORATE_ATTEMPT != 21 ]';
+    t.match(await run(`echo rows; ${succeeds}`, '--id', 'twice', ...array), {
+      code: 74,
+      stderr: /not what twice:2 wrote: it also has the output of an earlier attempt/,
+    });
+    t.match(await run(`${succeeds} || ! echo rows`, ...array), { code: 74 }, 'a silent retry');
+    t.match(await run('echo postgres', ...array), { code: 74, stderr: /secret/ });
+    t.match(await run('echo postgres', '--as-log', ...array), { code: 0 });
+    t.match(await run(`echo connecting >&2; ${succeeds} && echo '***'`, ...array), { code: 0 });
+  });
+
   await t.test('a gap', async (t) => {
     const long = ['seq 100000', '--id', 'long', '--log-retention', '1h'] as const;
     const { code, stdout } = await run(...long);
@@ -103,6 +116,8 @@ t.test('the exit code says whether stdout is whole', async (t) => {
       async () => (await cluster.client.nodes.get('w1')).state === 'lost',
     );
     t.match(await run(...long), { code: 74, stderr: /has a gap/ });
+    const array = ['seq 100000', '--id', 'array', '--log-retention', '1h', '--array', '1-1'] as const;
+    t.match(await run(...array), { code: 74, stderr: /has a gap/ });
     t.same(
       [await readLogs('long'), await readLogs('long', '-f'), await readLogs('array')],
       [74, 74, 74],

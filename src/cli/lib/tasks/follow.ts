@@ -93,8 +93,7 @@ export class JobFollower {
   ): Promise<number> {
     const id = this.id;
     const isQuiet = this.#mode !== 'normal';
-    // `{}` prints the output of the tasks with the default options, and `undefined` prints none.
-    const logs = this.#printsLogs ? {} : undefined;
+    const logs = this.#printsLogs ? { printed: this.#printed } : undefined;
     const view = await followWorkflow(client, id, { isQuiet, logs, saver, signal });
 
     if (this.#mode === 'json') printJson(view);
@@ -103,7 +102,8 @@ export class JobFollower {
     const took = formatDuration((view.finishedAt as number) - view.submittedAt);
     this.report(`${id} ${view.state} after ${took}: ${formatCounts(view)}`);
 
-    if (view.state === 'succeeded') return EXIT.ok;
+    if (view.state === 'succeeded')
+      return this.#checkStdout(client, this.#printed.fetchTasks(client, signal));
     return view.state === 'cancelled' ? EXIT.cancelled : EXIT.failed;
   }
 
@@ -123,7 +123,7 @@ export class JobFollower {
     await saver?.saveTask(task);
     this.#printOutcome(task);
     const exitCode = toTaskExitCode(task);
-    return exitCode === EXIT.ok && !isHandler ? this.#checkStdout(client, task) : exitCode;
+    return exitCode === EXIT.ok && !isHandler ? this.#checkStdout(client, [task]) : exitCode;
   }
 
   /**
@@ -158,20 +158,24 @@ export class JobFollower {
     }
   }
 
-  /** Returns the exit code for a task that has succeeded. */
-  async #checkStdout(client: Client, task: TaskView): Promise<number> {
+  /** Returns the exit code after a success. `tasks` are those whose output was printed. */
+  async #checkStdout(client: Client, tasks: AsyncIterable<TaskView> | Iterable<TaskView>): Promise<number> {
     if (!this.#printsLogs || !isStdoutData(this.#flags)) return EXIT.ok;
 
+    for await (const task of tasks) {
     const difference =
       this.#printed.findDifference(task) ?? (await this.#printed.findUnreportedMask(client, task));
-    if (difference === null) return EXIT.ok;
+    if (difference === null) continue;
+
     printStderr(
       formatErrorMessage(
         'outputFailed',
-        `task ${task.id} has succeeded, but stdout is not what its program wrote: ${difference}. Let the program write its data to a volume or a store. If stdout is only a log, add --as-log`,
+        `task ${this.id} has succeeded, but stdout is not what ${task.id === this.id ? 'its program' : task.id} wrote: ${difference}. Let the program write its data to a file, and use --collect. If stdout is only a log, add --as-log`,
       ),
     );
     return EXIT.outputFailed;
+}
+return EXIT.ok;
   }
 
   #printOutcome(task: TaskView): void {

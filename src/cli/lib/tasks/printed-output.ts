@@ -15,25 +15,24 @@ interface PrintedAttempt {
   hasStdout: boolean;
 }
 
+const TASKS_AT_ONCE = 500;
 const MASK = '***';
 const MASKED = `a secret in it may have been replaced by ${MASK}`;
 
-const toKey = (taskId: string, epoch: number | undefined): string => `${taskId} ${epoch}`;
-
 export class PrintedOutput {
-  readonly #attempts = new Map<string, PrintedAttempt>();
+  /** The attempts of each task, by their epochs. */
+  readonly #tasks = new Map<string, Map<number | undefined, PrintedAttempt>>();
   #hasStars = false;
   /** The last characters of stdout, because a chunk can end within the stars. */
   #end = '';
 
   /** Passes the chunks of a task's log on, and counts them. */
   async *count(taskId: string, chunks: AsyncIterable<LogChunk>): AsyncIterable<LogChunk> {
+    const attempts = this.#tasks.getOrInsert(taskId, new Map());
     for await (const chunk of chunks) {
-      const key = toKey(taskId, chunk.epoch);
-      const attempt = this.#attempts.get(key) ?? { bytes: 0, hasStdout: false };
+      const attempt = attempts.getOrInsert(chunk.epoch, { bytes: 0, hasStdout: false });
       attempt.bytes += chunk.bytes.length;
       attempt.hasStdout ||= chunk.stream === 'stdout' && chunk.bytes.length > 0;
-      this.#attempts.set(key, attempt);
       if (chunk.stream === 'stdout') this.#lookForStars(chunk.bytes);
       yield chunk;
     }
@@ -45,18 +44,30 @@ export class PrintedOutput {
     this.#end = text.slice(-MASK.length);
   }
 
+  /** Yields the finished tasks whose logs were counted, unless they have been deleted since. */
+  async *fetchTasks(client: Client, signal: AbortSignal): AsyncGenerator<TaskView> {
+    const ids = [...this.#tasks.keys()];
+    while (ids.length > 0) {
+      // PERF: unlike `getTask`, the waits share their requests.
+      const waits = ids.splice(0, TASKS_AT_ONCE).map((id) => client.waitFor(id, { signal }));
+      for (const wait of await Promise.allSettled(waits)) {
+        if (wait.status === 'fulfilled') yield wait.value;
+        else if (wait.reason.code !== 'taskNotFound') throw wait.reason;
+      }
+    }
+  }
+
   /** Says how the printed stdout differs from that of the task's last attempt, or returns null. */
   findDifference({ id, attempts, result }: TaskView): string | null {
     if (result === null) return null;
-    const lastKey = toKey(id, attempts.at(-1)?.epoch);
+    const printed = this.#tasks.get(id);
+    const lastEpoch = attempts.at(-1)?.epoch;
 
-    const isJoined = [...this.#attempts].some(
-      ([key, { hasStdout }]) => hasStdout && key !== lastKey,
-    );
+    const isJoined = printed?.entries().some(([epoch, { hasStdout }]) => hasStdout && epoch !== lastEpoch);
     if (isJoined) return 'it also has the output of an earlier attempt';
 
     const writtenBytes = result.outputOffset + decodeOutput(result).length;
-    const printedBytes = this.#attempts.get(lastKey)?.bytes ?? 0;
+    const printedBytes = printed?.get(lastEpoch)?.bytes ?? 0;
     if (printedBytes < writtenBytes || result.outputHasGap) return 'the log has a gap';
 
     return result.stdoutMasked ? MASKED : null;

@@ -13,6 +13,7 @@ import { formatCount } from '../../../terminal/output.ts';
 import { sanitize } from '../../../terminal/text.ts';
 import type { LogGaps } from '../tasks/log-gaps.ts';
 import { formatLineTime, LogLines } from '../tasks/log-lines.ts';
+import type { PrintedOutput } from '../tasks/printed-output.ts';
 
 type LogSource = Pick<Client, 'logs'> & {
   readonly workflows: { listTasks(id: string): AsyncIterable<WorkflowTask> };
@@ -42,6 +43,8 @@ export interface WorkflowLogOptions {
   readonly times?: Pick<LogOptions, 'since' | 'timestamps'>;
   /** Is told what is missing from the logs. */
   readonly gaps?: LogGaps;
+  /** Counts the output of the programs and containers. */
+  readonly printed?: PrintedOutput;
   readonly signal?: AbortSignal;
 }
 
@@ -168,7 +171,9 @@ export class WorkflowLogs {
     const chunks: LogChunk[] = [];
     let bytes = 0;
     try {
-      for await (const chunk of this.#openLog(task, position)) {
+      const log = this.#openLog(task, position);
+      const counted = task.handler === null ? this.#options.printed?.count(task.id, log) : null;
+      for await (const chunk of counted ?? log) {
         chunks.push(chunk);
         this.#options.gaps?.note(task.id, chunk);
         position.next = chunk.next;

@@ -136,7 +136,11 @@ async function submitOne(given: IdentifiedRequest, flags: Flags): Promise<void> 
   }).catch((error: unknown) => explainAndThrow(request, flags, error));
 }
 
-function explainAndThrow(job: IdentifiedRequest | WorkflowRequest, flags: Flags, error: unknown): never {
+function explainAndThrow(
+  job: IdentifiedRequest | WorkflowRequest,
+  flags: Flags,
+  error: unknown,
+): never {
   if (error instanceof ExitError) explainUnreadableStdin(job, flags, EXIT.failed);
   throw error;
 }

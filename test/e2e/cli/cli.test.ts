@@ -246,7 +246,10 @@ t.test('the CLI commands', async (t) => {
 
       for (const call of [await startRun(), await startRun()]) {
         call.process.kill('SIGINT');
-        t.match(await waitForExit('run to exit', call), { signal: 'SIGINT', stderr: /left before/ });
+        t.match(await waitForExit('run to exit', call), {
+          signal: 'SIGINT',
+          stderr: /left before/,
+        });
         t.equal((await cluster.client.getTask(id)).state, 'pending');
       }
       await cluster.client.cancel(id);

@@ -116,7 +116,15 @@ t.test('the exit code says whether stdout is whole', async (t) => {
       async () => (await cluster.client.nodes.get('w1')).state === 'lost',
     );
     t.match(await run(...long), { code: 74, stderr: /has a gap/ });
-    const array = ['seq 100000', '--id', 'array', '--log-retention', '1h', '--array', '1-1'] as const;
+    const array = [
+      'seq 100000',
+      '--id',
+      'array',
+      '--log-retention',
+      '1h',
+      '--array',
+      '1-1',
+    ] as const;
     t.match(await run(...array), { code: 74, stderr: /has a gap/ });
     t.same(
       [await readLogs('long'), await readLogs('long', '-f'), await readLogs('array')],

@@ -159,23 +159,27 @@ export class JobFollower {
   }
 
   /** Returns the exit code after a success. `tasks` are those whose output was printed. */
-  async #checkStdout(client: Client, tasks: AsyncIterable<TaskView> | Iterable<TaskView>): Promise<number> {
+  async #checkStdout(
+    client: Client,
+    tasks: AsyncIterable<TaskView> | Iterable<TaskView>,
+  ): Promise<number> {
     if (!this.#printsLogs || !isStdoutData(this.#flags)) return EXIT.ok;
 
     for await (const task of tasks) {
-    const difference =
-      this.#printed.findDifference(task) ?? (await this.#printed.findUnreportedMask(client, task));
-    if (difference === null) continue;
+      const difference =
+        this.#printed.findDifference(task) ??
+        (await this.#printed.findUnreportedMask(client, task));
+      if (difference === null) continue;
 
-    printStderr(
-      formatErrorMessage(
-        'outputFailed',
-        `task ${this.id} has succeeded, but stdout is not what ${task.id === this.id ? 'its program' : task.id} wrote: ${difference}. Let the program write its data to a file, and use --collect. If stdout is only a log, add --as-log`,
-      ),
-    );
-    return EXIT.outputFailed;
-}
-return EXIT.ok;
+      printStderr(
+        formatErrorMessage(
+          'outputFailed',
+          `task ${this.id} has succeeded, but stdout is not what ${task.id === this.id ? 'its program' : task.id} wrote: ${difference}. Let the program write its data to a file, and use --collect. If stdout is only a log, add --as-log`,
+        ),
+      );
+      return EXIT.outputFailed;
+    }
+    return EXIT.ok;
   }
 
   #printOutcome(task: TaskView): void {

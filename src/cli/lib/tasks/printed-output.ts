@@ -63,7 +63,9 @@ export class PrintedOutput {
     const printed = this.#tasks.get(id);
     const lastEpoch = attempts.at(-1)?.epoch;
 
-    const isJoined = printed?.entries().some(([epoch, { hasStdout }]) => hasStdout && epoch !== lastEpoch);
+    const isJoined = printed
+      ?.entries()
+      .some(([epoch, { hasStdout }]) => hasStdout && epoch !== lastEpoch);
     if (isJoined) return 'it also has the output of an earlier attempt';
 
     const writtenBytes = result.outputOffset + decodeOutput(result).length;

@@ -13,6 +13,7 @@ export const STDIN = 0;
 const DEFAULT_MAX_BYTES = 1 << 20;
 const CHUNK_BYTES = 64 << 10;
 const MAX_MARK_BYTES = 3;
+const PIPE_POLL_MS = 5;
 
 /** Like the other errors of this module, the message leaves it to the caller to name the file. */
 export class NotTextError extends Error {
@@ -73,11 +74,23 @@ function readAtMost(file: number, maxBytes: number): Buffer {
   const chunks: Buffer[] = [];
   const buffer = Buffer.allocUnsafe(CHUNK_BYTES);
   let total = 0;
-  for (let length = readSync(file, buffer); length > 0; length = readSync(file, buffer)) {
+  for (let length = readChunk(file, buffer); length > 0; length = readChunk(file, buffer)) {
     total += length;
     if (total > maxBytes)
       throw new Error(`it is larger than the limit of ${formatBytes(maxBytes)}`);
     chunks.push(Buffer.from(buffer.subarray(0, length)));
   }
   return Buffer.concat(chunks);
+}
+
+/** Once a module has touched `process.stdin`, a read from an empty pipe fails instead of waiting. */
+function readChunk(file: number, buffer: Buffer): number {
+  for (;;) {
+    try {
+      return readSync(file, buffer);
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code !== 'EAGAIN') throw error;
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, PIPE_POLL_MS);
+    }
+  }
 }

@@ -1,8 +1,10 @@
 /** `--send` and `--stdin` on real processes. The workers' own directory has none of the files. */
-import { execFile } from 'node:child_process';
+import { execFile, spawn } from 'node:child_process';
 import { createHash, randomBytes } from 'node:crypto';
+import { once } from 'node:events';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { text } from 'node:stream/consumers';
 import { packFiles } from '../../../src/client/index.ts';
 import { Worker } from '../../../src/worker/index.ts';
 import { CLI } from '../../support/command.ts';
@@ -98,9 +100,9 @@ t.test('programs', async (t) => {
     t.match(await cluster.client.waitFor(id), { state: 'failed' });
   });
 
-  await t.test('a list may be larger than a task', async (t) => {
+  await t.test('a list may be larger than a task, and come from a slow pipe', async (t) => {
     const submit = 'quorate submit --id long --delay 1h --each-line - -- true';
-    t.match(await sh(`seq -f %020000.0f 100 | ${submit}`), { code: 0 });
+    t.match(await sh(`{ seq -f %020000.0f 99; sleep 0.2; echo last; } | ${submit}`), { code: 0 });
     t.match(await cluster.client.workflows.get('long'), { size: 100 });
   });
 
@@ -129,6 +131,21 @@ t.test('programs', async (t) => {
     t.same(seen, ['', 'hi\n']);
 
     t.match(await sh(`touch job.sh; ${sweep}`), { stderr: /sent files or their times differ/ });
+  });
+
+  await t.test('Ctrl-C stops a script', async (t) => {
+    const { client, local } = cluster;
+    await client.submit({ id: 'later', run: ['true'], delay: '1h' });
+    const env = { ...process.env, ...environmentFor(local.addresses) };
+
+    for (const command of ['run -- sleep 600', 'wait later']) {
+      const script = `'${process.execPath}' '${CLI}' ${command}; echo continued`;
+      const shell = spawn('bash', ['-c', script], { env, detached: true });
+      const stdout = text(shell.stdout);
+      await once(shell.stderr, 'data');
+      process.kill(-(shell.pid as number), 'SIGINT');
+      t.equal(await stdout, '', command);
+    }
   });
 
   await t.test('files', async (t) => {

@@ -105,6 +105,12 @@ async function checkCommands(t: Test, cluster: TestCluster, folder: string, uid:
     stdout: '-T\n',
   });
 
+  // A shell stops its script after Ctrl-C only if the command dies of the signal.
+  const call = cluster.startCli('services', 'exec', 'a', '--', 'sh', '-c', 'echo up; sleep 600');
+  await waitFor('the command', () => call.stdout() !== '', call.stderr);
+  call.process.kill('SIGINT');
+  t.match(await call.done, { signal: 'SIGINT' });
+
   // A large stream goes through `cat`. If there are several managers, the leader dies halfway.
   const block = randomBytes(1 << 20);
   const [sent, received] = [createHash('sha1'), createHash('sha1')];

@@ -295,13 +295,13 @@ export class TaskCalls<Name extends string, Work extends AnyWork> {
   }
 
   async *#readFiles(id: string, options: FilesOptions): AsyncGenerator<Buffer, void, undefined> {
-    checkOptions('readFiles', options, { signal: true });
-    const { signal } = options;
+    checkOptions('readFiles', options, { allowFailed: true, signal: true });
+    const { allowFailed, signal } = options;
 
     const fetchPage: FetchFilesPage = (from, maxLogBytes) =>
       this.caller.request(
         'getFiles',
-        { params: { id }, query: { from } },
+        { params: { id }, query: { from, ...(allowFailed && { allowFailed }) } },
         { ...this.caller.limitsFor(), maxLogBytes, ...(signal && { signal }) },
       );
     // PERF: short commands would otherwise load the modules for archives and checksums.
@@ -316,7 +316,7 @@ export class TaskCalls<Name extends string, Work extends AnyWork> {
    * @beta This is a preview, which is less proven than the rest of Quorate.
    */
   async saveFiles(id: string, directory: string, options: FilesOptions = {}): Promise<string[]> {
-    checkOptions('saveFiles', options, { signal: true });
+    checkOptions('saveFiles', options, { allowFailed: true, signal: true });
     const archive = this.readFiles(id, options);
     const { saveArchive } = await import('./tasks/files.ts');
     return saveArchive(id, archive, directory);

@@ -56,8 +56,9 @@ export function callApi<Name extends JsonRoute>(
 }
 
 /** Downloads the files of a task. The manager cuts the response off if their checksum is wrong. */
-export async function fetchFiles(id: string): Promise<Blob> {
-  const url = routes.getFiles.path.replace(':id', encodeURIComponent(id));
+export async function fetchFiles(id: string, allowFailed: boolean): Promise<Blob> {
+  const path = routes.getFiles.path.replace(':id', encodeURIComponent(id));
+  const url = allowFailed ? `${path}?allowFailed=true` : path;
   const broken = (): never => {
     throw new ApiError('unreachable', 'the download was cut off, or the files are damaged');
   };

@@ -445,7 +445,7 @@ export type AttemptResult<Form = StoredValue> = Readonly<typeof NO_RESULT> & {
    * times were recorded.
    */
   readonly outputTimes?: readonly number[];
-  /** The files that the task has collected. Missing unless it has `collect`, and has succeeded. */
+  /** The files that the task has collected. After a failure, they may be incomplete. */
   readonly files?: CollectedFiles;
 };
 

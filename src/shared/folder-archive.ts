@@ -77,7 +77,8 @@ function checkEntry(entry: FolderEntry): FolderEntry {
   return entry;
 }
 
-function staysInside(target: string, parents: number): boolean {
+/** Applies rule 3 to the target of a link. */
+export function staysInside(target: string, parents: number): boolean {
   if (target === '' || target.startsWith('/') || target.includes('\0')) return false;
   const names = target.split('/').filter((name) => name !== '.' && name !== '');
   const upward = names.lastIndexOf('..') + 1;

@@ -83,8 +83,8 @@ export const ERRORS: Record<CliCode, Entry> = {
   ],
   filesNotFound: [
     'api',
-    'The task has no `collect`, has not succeeded, or is a workflow or array',
-    'For a workflow or array, ask for the files of each of its tasks',
+    'The task has no files, has not succeeded, or is a workflow or array',
+    'After a failure, set `allowFailed`. For a workflow or array, ask for the files of each of its tasks',
   ],
   filesUnavailable: [
     'api',

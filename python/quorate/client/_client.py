@@ -239,16 +239,19 @@ class QuorateClient:
         """The task as it is now. Raises QuorateError: taskNotFound."""
         return to_task(self._call("getTask", id))
 
-    def save_files(self, id: str, directory: str | os.PathLike[str]) -> list[str]:
+    def save_files(
+        self, id: str, directory: str | os.PathLike[str], *, allow_failed: bool = False
+    ) -> list[str]:
         """Saves the files that a task has collected in a new or empty folder, and returns their paths in it.
 
         This is a preview.
 
         The files appear only after their checksum has been confirmed. Only an admin and the token
-        that has submitted the task may read them. Raises QuorateError: taskNotFinished,
-        permissionDenied, filesNotFound, filesUnavailable (the node is down), filesGone.
+        that has submitted the task may read them. The files of a task that has failed may be
+        incomplete, and need `allow_failed`. Raises QuorateError: taskNotFinished, permissionDenied,
+        filesNotFound, filesUnavailable (the node is down), filesGone.
         """
-        return save_files(self._session.managers, id, directory)
+        return save_files(self._session.managers, id, directory, allow_failed)
 
     def list_tasks(self, *, limit: int | None = None, **filter: Unpack[TaskFilter]) -> list[Task]:
         """Returns all tasks that match, or the first `limit` of them, as in `list_tasks(state="failed")`.

@@ -22,7 +22,9 @@ _MAX_TRIES = 3
 _RETRY_SECONDS = 0.5
 
 
-def save_files(managers: Managers, id: str, directory: str | os.PathLike[str]) -> list[str]:
+def save_files(
+    managers: Managers, id: str, directory: str | os.PathLike[str], allow_failed: bool
+) -> list[str]:
     target = Path(directory).resolve()
     # A folder that exists must stay: it may be a mount point, private, or our current one.
     exists = target.exists()
@@ -35,7 +37,7 @@ def save_files(managers: Managers, id: str, directory: str | os.PathLike[str]) -
     try:
         # The system's temporary folder may be in memory, and too small for the archive.
         with tempfile.TemporaryFile(dir=partial.parent) as archive:
-            _download(managers, id, archive)
+            _download(managers, id, archive, allow_failed)
             archive.seek(0)
             paths = _unpack(id, archive, partial)
         if exists:
@@ -47,11 +49,12 @@ def save_files(managers: Managers, id: str, directory: str | os.PathLike[str]) -
         shutil.rmtree(partial, ignore_errors=True)
 
 
-def _download(managers: Managers, id: str, archive: IO[bytes]) -> None:
+def _download(managers: Managers, id: str, archive: IO[bytes], allow_failed: bool) -> None:
+    query = {"allowFailed": "true"} if allow_failed else {}
     checksum = hashlib.sha256()
     page: dict[str, Any] = {"next": 0}
     while page["next"] is not None:
-        page = _fetch_page(managers, id, page["next"])
+        page = _fetch_page(managers, id, {**query, "from": page["next"]})
         data = base64.b64decode(page["data"])
         checksum.update(data)
         archive.write(data)
@@ -60,15 +63,17 @@ def _download(managers: Managers, id: str, archive: IO[bytes]) -> None:
         raise _damaged(id)
 
 
-def _fetch_page(managers: Managers, id: str, offset: int, tries: int = _MAX_TRIES) -> dict[str, Any]:
+def _fetch_page(
+    managers: Managers, id: str, query: dict[str, Any], tries: int = _MAX_TRIES
+) -> dict[str, Any]:
     try:
-        page: dict[str, Any] = managers.call("getFiles", id, query={"from": offset})
+        page: dict[str, Any] = managers.call("getFiles", id, query=query)
         return page
     except QuorateError as error:
         if error.code != "filesUnavailable" or tries == 1:
             raise
     time.sleep(_RETRY_SECONDS)
-    return _fetch_page(managers, id, offset, tries - 1)
+    return _fetch_page(managers, id, query, tries - 1)
 
 
 def _unpack(id: str, archive: IO[bytes], directory: Path) -> list[str]:

@@ -19,6 +19,8 @@ import { chooseNextBytes } from './logs.ts';
  * @beta This is a preview, which is less proven than the rest of Quorate.
  */
 export interface FilesOptions {
+  /** Also returns the files of a task that has failed, which may be incomplete. Default: false. */
+  readonly allowFailed?: boolean;
   /** When the signal aborts, the call throws its reason. */
   readonly signal?: AbortSignal;
 }

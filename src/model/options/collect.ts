@@ -33,7 +33,7 @@ const PATTERN = {
 export const COLLECT = option(list(PATTERN, 32), {
   default: [],
   description:
-    "The files and folders that the node keeps after a success, as shell patterns within the command's working directory. Each pattern must match a file",
+    "The files and folders that the node keeps, as shell patterns within the command's working directory. Unless the command fails, each pattern must match a file",
   see: 'batch-jobs.md#collect-files',
   syntax: 'pattern',
   since: 12,

@@ -10,6 +10,9 @@ export const FilesQuerySchema = Query({
     maximum: Number.MAX_SAFE_INTEGER,
     description: 'How many bytes of the archive to skip. Default: 0',
   }),
+  allowFailed: Type.Boolean({
+    description: 'Also get the files of a task that has failed, which may be incomplete',
+  }),
 });
 
 export const FilesPageSchema = Type.Object({

@@ -204,11 +204,13 @@ export interface ExecutorHooks {
   readonly readResults?: ResultReader | undefined;
   /**
    * Yields the files that were sent with the task, and throws if they cannot be fetched or the
-   * attempt is stopped. Undefined if the task has none.
+   * attempt is stopped. `signal` replaces that stop. Undefined if the task has none.
    */
-  readonly readSent?: (() => AsyncIterable<FolderEntry>) | undefined;
+  readonly readSent?: ((signal?: AbortSignal) => AsyncIterable<FolderEntry>) | undefined;
   /** Keeps the files that the attempt has collected. Undefined if this worker has no disk for them. */
-  readonly storeFiles?: ((entries: FolderEntries) => Promise<CollectedFiles>) | undefined;
+  readonly storeFiles?:
+    | ((entries: FolderEntries, hasFailed: boolean) => Promise<CollectedFiles>)
+    | undefined;
   /** Returns the history of a handler's task. */
   openHistory?(): HistoryPort;
   /** Appends a note for any attempt of this worker that has suspended, which makes its task due. */

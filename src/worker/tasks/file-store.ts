@@ -4,6 +4,7 @@
  * An archive is written under a temporary name, synced, and renamed. Unlike a log, it is therefore
  * whole or missing. It stays for seven days, unless newer archives need its room. Room is made only
  * once the new archive is complete, so an archive that turns out to be too large displaces nothing.
+ * The archives of failures go first, and never displace that of a success.
  */
 import { createHash } from 'node:crypto';
 import { existsSync, readdirSync, rmSync, statSync } from 'node:fs';
@@ -25,12 +26,15 @@ import { roundToBlocks } from './stored-log.ts';
 
 const SWEEP_MS = 600_000;
 const PARTIAL = '.partial';
-/** EPOCH-TASK_ID.tar */
-const NAME = /^(\d+)-(.+)\.tar$/;
+/** With this ending, a worker of 0.15.0 deletes the archive of a failure, which it does not know. */
+const FAILED = `.failed${PARTIAL}`;
+/** EPOCH-TASK_ID.tar, and for a failure also `FAILED`. */
+const NAME = /^(\d+)-(.+)\.tar(\.failed\.partial)?$/;
 
 interface Attempt {
   readonly taskId: string;
   readonly epoch: number;
+  readonly hasFailed: boolean;
 }
 
 interface Archive extends Attempt {
@@ -52,6 +56,8 @@ export class FileStore {
   readonly #archives = new Map<number, Archive>();
   /** The disk space of `#archives`. */
   #storedBytes = 0;
+  /** The epochs of the failures in `#archives`, oldest first, and their disk space. */
+  readonly #failures = { epochs: new Set<number>(), bytes: 0 };
   #timer: Timer;
 
   /** Also finds the archives of earlier processes. Throws if the directory cannot be read. */
@@ -65,21 +71,24 @@ export class FileStore {
     const { directory, clock } = this.#options;
     const found: Archive[] = [];
     for (const file of readdirSync(directory)) {
-      if (file.endsWith(PARTIAL)) rmSync(join(directory, file));
-      const [, epoch, name] = NAME.exec(file) ?? [];
+      const [, epoch, name, failed] = NAME.exec(file) ?? [];
+      if (name === undefined && file.endsWith(PARTIAL)) rmSync(join(directory, file));
       if (name === undefined) continue;
 
       const { size, mtimeMs } = statSync(join(directory, file));
       const storedAt = clock.nowMs() - Math.max(0, clock.wallMs() - (mtimeMs as WallTime));
-      found.push({ taskId: fromFileName(name), epoch: Number(epoch), bytes: size, storedAt });
+      const attempt = { taskId: fromFileName(name), epoch: Number(epoch), hasFailed: !!failed };
+      found.push({ ...attempt, bytes: size, storedAt });
     }
     for (const archive of found.sort((a, b) => a.storedAt - b.storedAt)) this.#add(archive);
   }
 
   /** Stores the files of an attempt durably. Rejects, and keeps nothing, if that is not possible. */
-  async store({ taskId, epoch }: Attempt, entries: FolderEntries): Promise<CollectedFiles> {
+  async store(attempt: Attempt, entries: FolderEntries): Promise<CollectedFiles> {
     const { directory, maxBytes, clock } = this.#options;
-    const path = this.#pathOf({ taskId, epoch });
+    const path = this.#pathOf(attempt);
+    const successBytes = this.#storedBytes - this.#failures.bytes;
+    const roomBytes = attempt.hasFailed ? Math.max(0, maxBytes - successBytes) : maxBytes;
     const hash = createHash('sha256');
     let count = 0;
     let bytes = 0;
@@ -93,7 +102,7 @@ export class FileStore {
     async function* measure(archive: AsyncIterable<Buffer>) {
       for await (const chunk of archive) {
         bytes += chunk.length;
-        if (bytes > maxBytes) throw tooLarge(maxBytes);
+        if (bytes > roomBytes) throw tooLarge(roomBytes);
         hash.update(chunk);
         yield chunk;
       }
@@ -103,7 +112,7 @@ export class FileStore {
       await mkdir(directory, { recursive: true, mode: 0o700 });
       await writeAndSync(path + PARTIAL, measure(await packFolder(countFiles())), 0o600);
       // An adopted container is collected again if its worker was killed before the report.
-      this.#remove(epoch);
+      this.#remove(attempt.epoch);
       await rename(path + PARTIAL, path);
       await syncPath(directory);
     } catch (error) {
@@ -112,20 +121,30 @@ export class FileStore {
       throw isFull ? new Error("the disk of the worker's data directory is full") : error;
     }
 
-    this.#add({ taskId, epoch, bytes, storedAt: clock.nowMs() });
+    this.#add({ ...attempt, bytes, storedAt: clock.nowMs() });
     return { count, bytes, sha256: hash.digest('hex') };
   }
 
   #add(archive: Archive): void {
-    this.#remove(archive.epoch);
     const bytes = roundToBlocks(archive.bytes);
-    for (const oldest of this.#archives.keys()) {
-      if (this.#storedBytes + bytes <= this.#options.maxBytes) break;
-      this.#remove(oldest);
-    }
-
+    this.#remove(archive.epoch);
     this.#archives.set(archive.epoch, archive);
     this.#storedBytes += bytes;
+    if (archive.hasFailed) {
+      this.#failures.epochs.add(archive.epoch);
+      this.#failures.bytes += bytes;
+    }
+
+    // A new failure goes too, if a success has taken its room while it was being written.
+    const isFull = (): boolean => this.#storedBytes > this.#options.maxBytes;
+    for (const oldest of this.#failures.epochs) {
+      if (!isFull()) return;
+      this.#remove(oldest);
+    }
+    for (const oldest of this.#archives.keys()) {
+      if (!isFull() || this.#archives.size === 1) return;
+      this.#remove(oldest);
+    }
   }
 
   /** Returns null if the archive is gone, and an empty page if it cannot be read now. Never rejects. */
@@ -179,7 +198,9 @@ export class FileStore {
     const archive = this.#archives.get(epoch);
     if (archive === undefined) return;
     this.#archives.delete(epoch);
-    this.#storedBytes -= roundToBlocks(archive.bytes);
+    const bytes = roundToBlocks(archive.bytes);
+    this.#storedBytes -= bytes;
+    if (this.#failures.epochs.delete(epoch)) this.#failures.bytes -= bytes;
 
     try {
       rmSync(this.#pathOf(archive), { force: true });
@@ -189,8 +210,9 @@ export class FileStore {
     }
   }
 
-  #pathOf({ taskId, epoch }: Attempt): string {
-    return join(this.#options.directory, `${epoch}-${toFileName(taskId)}.tar`);
+  #pathOf({ taskId, epoch, hasFailed }: Attempt): string {
+    const name = `${epoch}-${toFileName(taskId)}.tar`;
+    return join(this.#options.directory, hasFailed ? name + FAILED : name);
   }
 }
 

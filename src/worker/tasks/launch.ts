@@ -148,10 +148,14 @@ function createHooks(attempt: Attempt, options: LaunchOptions): ExecutorHooks {
     readSent:
       resultRequests === null || archiveSha256 == null
         ? undefined
-        : () => options.sentFiles.read(assignment, archiveSha256, resultRequests.signal),
+        : (signal = resultRequests.signal) =>
+            options.sentFiles.read(assignment, archiveSha256, signal),
     resume: (resumedId, resumedEpoch, write) => void outbox.write(resumedId, resumedEpoch, write),
     openHistory: () => openHistory(attempt, options),
-    storeFiles: files === null ? undefined : (entries) => files.store(assignment, entries),
+    storeFiles:
+      files === null
+        ? undefined
+        : (entries, hasFailed) => files.store({ taskId, epoch, hasFailed }, entries),
   };
 }
 

@@ -53,6 +53,17 @@ const run = (id: string, script: string, ...flags: string[]) =>
 const wait = (id: string, ...flags: string[]) =>
   cluster.cli('wait', id, '--output-dir', join(folder, id), ...flags);
 
+async function runPython(program: string, token: string): Promise<string> {
+  const env = {
+    ...process.env,
+    PYTHONPATH: join(packageRoot(), 'python'),
+    QUORATE_MANAGERS: local.addresses.join(),
+    QUORATE_TOKEN: token,
+  };
+  const python = process.env['TEST_PYTHON'] ?? 'python3';
+  return (await promisify(execFile)(python, ['-B', '-c', program], { cwd: folder, env })).stdout;
+}
+
 t.test('a failure goes to .failed, until a retry has succeeded', async (t) => {
   const script = `echo out; echo err >&2; echo $N > n.txt; test $N = a || test -e ${folder}/fixed`;
   t.match(await run('grid', script, '--matrix', 'N=a,b', '--collect', '*.txt'), {
@@ -69,6 +80,7 @@ t.test('a failure goes to .failed, until a retry has succeeded', async (t) => {
     matrix: { N: 'b' },
     exitCode: 1,
   });
+  t.equal(read('grid/.failed/1/files/n.txt'), 'b\n');
 
   writeFileSync(join(folder, 'fixed'), '');
   await client.retry('grid');
@@ -198,23 +210,42 @@ t.test(
     const program = `import os; from quorate.client import QuorateClient as C
 print(C().save_files("own:0", "py"))
 os.mkdir("here"); os.chdir("here"); C().save_files("own:0", "."); print(os.listdir())`;
-    const { stdout } = await promisify(execFile)(
-      process.env['TEST_PYTHON'] ?? 'python3',
-      ['-B', '-c', program],
-      {
-        cwd: folder,
-        env: {
-          ...process.env,
-          PYTHONPATH: join(packageRoot(), 'python'),
-          QUORATE_MANAGERS: local.addresses.join(),
-          QUORATE_TOKEN: ann.token,
-        },
-      },
-    );
-    t.equal(stdout, "['d/ä.bin']\n['d']\n");
+    t.equal(await runPython(program, ann.token), "['d/ä.bin']\n['d']\n");
     t.equal(read('py/d/ä.bin'), read('sdk/d/ä.bin'));
   },
 );
+
+t.test('the files of a failure or a timeout need an explicit request', async (t) => {
+  const flags = ['--collect', 'report', '--collect', 'missing', '--max-attempts', '1'];
+  t.match(await run('red', 'echo red > report; echo log; exit 3', ...flags), { code: 3 });
+  t.match(await run('hung', 'echo hung > report; sleep 600', ...flags, '--timeout', '2s'), {
+    code: 124,
+  });
+  t.same(
+    [read('red/.failed/0/files/report'), read('hung/.failed/0/files/report')],
+    ['red\n', 'hung\n'],
+  );
+
+  await t.rejects(client.saveFiles('red', join(folder, 'red-sdk')), {
+    code: 'filesNotFound',
+    message: /allowFailed/,
+  });
+  t.same(await client.saveFiles('red', join(folder, 'red-sdk'), { allowFailed: true }), ['report']);
+
+  const get = (query: string) =>
+    cluster.fetch(`${local.addressOf(1)}/v1/tasks/red/files${query}`, {
+      headers: { accept: 'application/x-tar' },
+    });
+  t.equal((await get('')).status, 404);
+  t.match(await (await get('?allowFailed=true')).text(), /^report\0/);
+
+  const program = `from quorate.client import QuorateClient as C
+try: C().save_files("red", "red-py")
+except Exception as error: print(error.code)
+print(C().save_files("red", "red-py", allow_failed=True))`;
+  const { token } = await client.tokens.create({ name: 'root', role: 'admin' });
+  t.equal(await runPython(program, token), "filesNotFound\n['report']\n");
+});
 
 t.test('what a node has is missing while it is down, and for good once it is lost', async (t) => {
   const argv = ['sh', '-c', 'head -c 5000 /dev/zero > zeros'];
@@ -226,10 +257,13 @@ t.test('what a node has is missing while it is down, and for good once it is los
   await client.waitFor('sweep');
   await cluster.killWorker('w1');
   rmSync(join(folder, 'long/0'), { recursive: true });
+  rmSync(join(folder, 'red/.failed'), { recursive: true });
 
   t.match(await wait('sweep'), { code: 74, stderr: /no response from node w1.*sweep:1.*sweep:4/ });
   t.match(await wait('long'), { code: 74, stderr: /no response from node w1/ });
   t.same([list('sweep'), list('long')], [['.quorate-output'], ['.quorate-output']]);
+  t.match(await wait('red'), { code: 3, stderr: /lacks the files of red: node w1/ });
+  t.same(list('red/.failed/0'), ['stderr', 'stdout', 'task.json']);
 
   const findArchive = (id: string) =>
     resolve(dataDir, ...globSync(`**/collected/*-${id}.tar`, { cwd: dataDir }));
@@ -245,6 +279,8 @@ t.test('what a node has is missing while it is down, and for good once it is los
   });
   t.same(list('sweep'), ['.quorate-output', '1']);
   t.match(await cluster.cli('rerun', 'sweep:2'), { stderr: /--array 2-2 --collect zeros -- sh/ });
+  t.match(await wait('red'), { code: 3 });
+  t.same([read('red/.failed/0/stdout'), read('red/.failed/0/files/report')], ['log\n', 'red\n']);
   t.match(await wait('long'), { code: 0 });
   t.ok(existsSync(join(folder, 'long/0/stdout')));
 });

@@ -1,6 +1,7 @@
 /** Collecting files from containers. */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { packFiles } from '../../../src/client/files/pack-files.ts';
 import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.ts';
 import { TestCluster, temporary } from '../../support/e2e/cluster.ts';
 import t from '../../support/exact-tap.ts';
@@ -21,14 +22,16 @@ t.test(
     const { client } = cluster;
     const folder = temporary(t);
 
+    /** Returns the finished task. */
+    async function submit(script: string, collect: string[], more: object, options: object = {}) {
+      const run = { type: 'container' as const, image: IMAGE, command: ['sh', '-ec', script] };
+      const task = { run: { ...run, collect, ...more }, maxAttempts: 1, ...options };
+      return client.waitFor((await client.submit(task)).id);
+    }
+
     /** Returns the collected paths, or the error. */
     async function collect(script: string, patterns: string[], more: object = {}) {
-      const run = { type: 'container' as const, image: IMAGE, command: ['sh', '-ec', script] };
-      const { id } = await client.submit({
-        run: { ...run, collect: patterns, ...more },
-        maxAttempts: 1,
-      });
-      const { state, result } = await client.waitFor(id);
+      const { id, state, result } = await submit(script, patterns, more);
       return state === 'succeeded'
         ? (await client.saveFiles(id, join(folder, id))).sort()
         : result?.error;
@@ -49,6 +52,49 @@ t.test(
       await collect(`${write}; ln -s /etc/passwd out/x.csv`, ['out/*.csv']),
       /x.csv is a link/,
     );
+
+    await t.test('links to collected files are left out, and hard links are files', async (t) => {
+      const job = { cwd: '/job' };
+      const linked = `${write}; ln -s deep out/latest`;
+      t.same(await collect(linked, ['out'], job), ['out/a.csv', 'out/deep/b.png']);
+      t.same(await collect(linked, ['out/latest', 'out/deep'], job), ['out/deep/b.png']);
+      t.match(await collect(linked, ['out/latest', 'out/a.csv'], job), /latest is a link to deep/);
+
+      const hard = `${write}; echo x > out/z1; ln out/a.csv out/z; ln out/a.csv 'out/z[1]'`;
+      const { id } = await submit(hard, ['out/{z,z1}'], job);
+      const paths = await client.saveFiles(id, join(folder, id));
+      t.same(
+        paths.sort().map((path) => [path, readFileSync(join(folder, id, path), 'utf8')]),
+        [
+          ['out/z', 'a\n'],
+          ['out/z1', 'x\n'],
+        ],
+      );
+      const expected = engine.kind === 'podman' ? /z\[1\] is not a regular file/ : ['out/z[1]'];
+      t.match(await collect(hard, ['out/z?1?'], job), expected);
+    });
+
+    await t.test('a failure and a timeout keep their files', async (t) => {
+      const archive = await packFiles('.', { cwd: t.testdir({ 'sent.txt': '' }) });
+      for (const [end, timeout] of [
+        ['exit 3', '10m'],
+        ['sleep 600', '8s'],
+      ] as const) {
+        const script = `echo a > report.txt; ${end}`;
+        const { id, result } = await submit(script, ['*.txt', 'missing'], {}, { archive, timeout });
+        t.match(result?.error, /^(exited with code 3|timed out)/);
+        t.same(await client.saveFiles(id, join(folder, id), { allowFailed: true }), ['report.txt']);
+      }
+    });
+
+    await t.test('a command that no shell has started has its directory in PWD', async (t) => {
+      const run = { type: 'container' as const, image: IMAGE, command: ['env'] };
+      const archive = await packFiles('.', { cwd: t.testdir({ 'sent.txt': '' }) });
+      const print = async (submitted: Promise<{ id: string }>) =>
+        (await client.waitFor((await submitted).id)).result?.output;
+      t.match(await print(client.submit({ run: { ...run, cwd: '/job' } })), /^PWD=\/job$/m);
+      t.match(await print(client.submit({ run, archive })), /^PWD=\/quorate-work$/m);
+    });
 
     await t.test('what was sent is output only if it was rewritten', async (t) => {
       const sent = temporary(t);

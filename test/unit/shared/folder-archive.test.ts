@@ -20,7 +20,7 @@ import {
   unpackFolder,
 } from '../../../src/shared/folder-archive.ts';
 import { type NewEntry, packArchive } from '../../../src/shared/tar.ts';
-import { FileSelection } from '../../../src/worker/executors/collect.ts';
+import { FileSelection } from '../../../src/worker/executors/file-selection.ts';
 import { isUntouched } from '../../../src/worker/executors/work-directory.ts';
 import t from '../../support/exact-tap.ts';
 
@@ -62,7 +62,7 @@ t.test('a folder arrives with its links and executable bits', async (t) => {
 
     const script = join(target, 'run.sh');
     t.equal(statSync(script).mode & 0o100, 0o100);
-    const selection = new FileSelection(['.'], { readSent: undefined, cwd: '', stamps: sent });
+    const selection = new FileSelection(['.'], { readSent: () => [], cwd: '', stamps: sent });
     const isOutput = (path: string) => selection.selectFile(path, async () => statSync(script));
     t.notOk(await isOutput('run.sh'));
     t.ok(await isOutput('copy.sh'), 'a copy with the same time is new');

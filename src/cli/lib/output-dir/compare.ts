@@ -2,8 +2,7 @@
 import { join } from 'node:path';
 import type { Client } from '../../../client/client.ts';
 import type { TaskView } from '../../../protocol/schemas/tasks.ts';
-import { tryParseObject, tryReadFile } from '../../../shared/try-read.ts';
-import { type Element, type ElementRecord, type LogFlaw, RECORD_FILE } from './element.ts';
+import { type Element, type ElementRecord, type LogFlaw, readRecordIn } from './element.ts';
 import { FAILED, type OutputFolder, removeFolder } from './folder.ts';
 
 /**
@@ -80,8 +79,7 @@ export function placeElement(folder: OutputFolder, { partial, path, record }: Fe
 }
 
 function readRecord(folder: OutputFolder, path: string, id: string): StoredElement | null {
-  const text = tryReadFile(join(folder.path, path, RECORD_FILE));
-  const record = tryParseObject<ElementRecord>(text);
+  const record = readRecordIn(join(folder.path, path));
   return record?.id === id ? { ...(record as ElementRecord), path } : null;
 }
 

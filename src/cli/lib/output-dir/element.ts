@@ -5,12 +5,15 @@ import type { Client } from '../../../client/client.ts';
 import { unpackArchive } from '../../../client/tasks/files.ts';
 import type { LogChunk } from '../../../client/tasks/logs.ts';
 import { splitByStream } from '../../../client/tasks/output.ts';
+import type { CollectedFiles } from '../../../model/task.ts';
 import { stringifyJson } from '../../../model/util/json-numbers.ts';
 import { QuorateError } from '../../../protocol/errors.ts';
 import type { TaskView } from '../../../protocol/schemas/tasks.ts';
 import type { WorkflowTask } from '../../../protocol/schemas/workflows.ts';
+import { tryParseObject, tryReadFile } from '../../../shared/try-read.ts';
 
-export const RECORD_FILE = 'task.json';
+const RECORD_FILE = 'task.json';
+export const FILES_FOLDER = 'files';
 
 /** A task of a job. A job that is a single task has one element. */
 export interface Element
@@ -29,7 +32,11 @@ export type LogFlaw = 'masked' | 'partial';
 /** The fields of task.json by which a later command recognizes the element. */
 export interface ElementRecord extends Pick<TaskView, 'id' | 'state' | 'epoch' | 'finishedAt'> {
   readonly logFlaw: LogFlaw | null;
+  readonly files?: CollectedFiles | undefined;
 }
+
+export const readRecordIn = (directory: string): Partial<ElementRecord> | null =>
+  tryParseObject<ElementRecord>(tryReadFile(join(directory, RECORD_FILE)));
 
 const isHandler = ({ run }: TaskView): boolean => (run as { type: string }).type === 'handler';
 
@@ -41,7 +48,7 @@ function hasLogInResult(task: TaskView): boolean {
 }
 
 /**
- * Writes an element into an empty folder, and returns its record.
+ * Writes an element into an empty folder, apart from the files of a failure, and returns its record.
  * @throws QuorateError filesUnavailable if the node of a success does not respond, and filesGone.
  */
 export async function writeElement(
@@ -54,7 +61,7 @@ export async function writeElement(
   const { id, run } = task;
   const { files } = task.result ?? {};
   if (task.state === 'succeeded' && files !== undefined)
-    await unpackArchive(id, client.readFiles(id, { signal }), join(directory, 'files'));
+    await unpackArchive(id, client.readFiles(id, { signal }), join(directory, FILES_FOLDER));
 
   const logFlaw = await writeLog(client, task, directory, signal);
   const flawedStreams = logFlaw === 'partial' ? ['stdout', 'stderr'] : ['stdout'];

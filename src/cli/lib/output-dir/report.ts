@@ -46,6 +46,14 @@ export function reportOutput(
   return isIncomplete ? EXIT.outputFailed : EXIT.ok;
 }
 
+/** Names the failures that were saved without their files, and the first of the reasons. */
+export function reportMissingFiles(errors: ReadonlyMap<string, Error>): void {
+  const [first] = errors.values();
+  if (first === undefined) return;
+  const ids = formatFirst([...errors.keys()], MAX_NAMED);
+  printStderr(`${FAILED} lacks the files of ${ids}: ${first.message}`);
+}
+
 function describeProblem(status: Status, group: readonly Entry[], wait: string): string | null {
   const rerun = `'${shell`quorate rerun ${group[0]?.id ?? ''}`}'`;
   const asLog = 'If stdout is only a log, add --as-log';

@@ -6,6 +6,8 @@
  * what a round does, so another command can continue at any time. The last round begins after the
  * job has ended, and decides whether everything is there.
  */
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
 import type { Client } from '../../../client/client.ts';
 import { QuorateError } from '../../../protocol/errors.ts';
 import type { TaskView } from '../../../protocol/schemas/tasks.ts';
@@ -20,9 +22,9 @@ import {
   placeElement,
   type Status,
 } from './compare.ts';
-import { type Element, writeElement } from './element.ts';
+import { type Element, FILES_FOLDER, readRecordIn, writeElement } from './element.ts';
 import { FAILED, type OutputFolder, removeFolder } from './folder.ts';
-import { reportOutput } from './report.ts';
+import { reportMissingFiles, reportOutput } from './report.ts';
 
 /** Fetches begin in groups of half as many, so that they read their tasks with one request. */
 const MAX_CONCURRENT_FETCHES = 16;
@@ -45,6 +47,8 @@ export class OutputSaver {
   readonly #batch: (Fetched & { readonly entry: Omit<Entry, 'status'> })[] = [];
   /** When each node that has not responded may be asked again. */
   readonly #downUntil = new Map<string | null, number>();
+  /** Why the files of a saved failure could not be fetched, by id. */
+  readonly #fileErrors = new Map<string, QuorateError>();
   /** The progress of the array at the latest round. */
   #lastProgress = '';
   #round = Promise.resolve();
@@ -144,7 +148,10 @@ export class OutputSaver {
     if (entry === undefined) return false;
     if (entry.status === 'unfinished') return finishedAt === null && state !== null;
     if (entry.state !== state || entry.finishedAt !== finishedAt) return false;
-    return entry.status !== 'unavailable' || this.#downUntil.has(nodeId);
+
+    const needsNode =
+      entry.status === 'unavailable' || this.#fileErrors.get(id)?.code === 'filesUnavailable';
+    return !needsNode || this.#downUntil.has(nodeId);
   }
 
   async #update(element: Element): Promise<void> {
@@ -152,12 +159,13 @@ export class OutputSaver {
     const entry = { id, state, finishedAt, nodeId, isSkipped };
     // The entry gets its place now, so that messages name the elements in the order of the job.
     this.#setEntry({ ...entry, status: 'unfinished' });
+    this.#fileErrors.delete(id);
 
     const outcome = await this.#save(element).catch((error: unknown) => {
       const code = error instanceof QuorateError ? error.code : null;
       if (code === 'filesGone' || code === 'taskNotFound') return 'gone' as const;
       if (code !== 'filesUnavailable') throw error;
-      this.#downUntil.set(nodeId, systemClock.nowMs() + DOWN_MS);
+      this.#noteDown(nodeId);
       return 'unavailable' as const;
     });
 
@@ -173,22 +181,54 @@ export class OutputSaver {
 
   async #save(element: Element): Promise<Status | Fetched> {
     const found = await compareElement(this.#client, this.#folder, element);
-    return typeof found === 'string' ? found : this.#fetch(element, found);
+    if (typeof found !== 'string') return this.#fetch(element, found);
+
+    if (isThere(found) && element.state !== 'succeeded')
+      await this.#addFilesOfFailure(element, join(this.#folder.path, FAILED, element.name));
+    return found;
   }
 
   async #fetch(element: Element, task: TaskView): Promise<Status | Fetched> {
-    const hasFiles = task.result?.files !== undefined;
-    if (hasFiles && this.#downUntil.has(task.nodeId)) return 'unavailable';
+    const hasSucceeded = task.state === 'succeeded';
+    const needsNode = hasSucceeded && task.result?.files !== undefined;
+    if (needsNode && this.#downUntil.has(task.nodeId)) return 'unavailable';
 
-    const path = task.state === 'succeeded' ? element.name : `${FAILED}/${element.name}`;
+    const path = hasSucceeded ? element.name : `${FAILED}/${element.name}`;
     const partial = this.#folder.createPartial();
     try {
       const record = await writeElement(this.#client, element, task, partial, this.#signal);
+      if (!hasSucceeded) await this.#addFilesOfFailure(element, partial);
       return { partial, path, record };
     } catch (error) {
       removeFolder(partial);
       throw error;
     }
+  }
+
+  /** The log of a failure is useful without its files, which a later round or command can add. */
+  async #addFilesOfFailure({ id, joined, nodeId }: Element, directory: string): Promise<void> {
+    const target = join(directory, FILES_FOLDER);
+    if (readRecordIn(directory)?.files === undefined || existsSync(target)) return;
+
+    if (this.#downUntil.has(nodeId)) {
+      const error = new QuorateError('filesUnavailable', `node ${nodeId} does not respond`);
+      return void this.#fileErrors.set(id, error);
+    }
+    try {
+      await this.#client.saveFiles(joined ?? id, target, {
+        allowFailed: true,
+        signal: this.#signal,
+      });
+    } catch (error) {
+      if (!(error instanceof QuorateError)) throw error;
+      if (error.code === 'filesUnavailable') this.#noteDown(nodeId);
+      // Another command may have been faster.
+      if (!existsSync(target)) this.#fileErrors.set(id, error);
+    }
+  }
+
+  #noteDown(nodeId: string | null): void {
+    this.#downUntil.set(nodeId, systemClock.nowMs() + DOWN_MS);
   }
 
   async #placeBatch(): Promise<void> {
@@ -200,6 +240,7 @@ export class OutputSaver {
 
   /** See `reportOutput`. */
   report(jobId: string, asLog: boolean): number {
+    reportMissingFiles(this.#fileErrors);
     return reportOutput(this.#folder, [...this.#entries.values()], jobId, asLog);
   }
 }

@@ -19,7 +19,9 @@ export function Files({
 }) {
   const { busy, error, run } = useAction();
   const { response: caller } = useQuery('whoAmI', {}, CALLER_POLL_MS);
-  const download = async (): Promise<void> => saveBlob(await fetchFiles(task.id), `${task.id}.tar`);
+  const hasFailed = task.state !== 'succeeded';
+  const download = async (): Promise<void> =>
+    saveBlob(await fetchFiles(task.id, hasFailed), `${task.id}.tar`);
 
   // The role is null if the cluster needs no tokens.
   const mayRead =
@@ -28,7 +30,7 @@ export function Files({
     <Section title="Files">
       <p>
         {pluralize(files.count, 'file')} in an archive of {formatBytes(files.bytes)}, on node{' '}
-        {task.nodeId}.{' '}
+        {task.nodeId}. {hasFailed && 'They may be incomplete, because the task has not succeeded. '}
         {caller !== null && !mayRead && 'Only the submitter and admins may download them.'}
       </p>
       {mayRead && (

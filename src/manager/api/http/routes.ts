@@ -81,7 +81,8 @@ async function openArchive(
   input: RequestInput<'getFiles'>,
   context: CallContext,
 ): Promise<AsyncIterable<Uint8Array>> {
-  const fetchPage = (from: number) => handlers.getFiles({ ...input, query: { from } }, context);
+  const fetchPage = (from: number) =>
+    handlers.getFiles({ ...input, query: { ...input.query, from } }, context);
   const first = await fetchPage(0);
   return readArchive(
     input.params.id,

@@ -468,7 +468,8 @@ export class ContainerAttempt implements RunningAttempt {
     const wasStopped = await this.#wasStoppedFromOutside(id, State, Config.StopSignal);
     if (!this.#exitedUnobserved) await this.#restartWatch.check();
     this.#output.checkEnd(Date.parse(State.FinishedAt));
-    return this.#toOutcome(State, wasStopped);
+    const outcome = await this.#toOutcome(State, wasStopped);
+    return collectFromContainer(outcome, this.#assignment, this.#hooks, { docker, id });
   }
 
   /** Whether a job that seems to have succeeded has only obeyed somebody's `docker stop`. */
@@ -580,7 +581,7 @@ export class ContainerAttempt implements RunningAttempt {
       return stoppedOutcome(this.#stopReason, this.#assignment.timeout, fields);
 
     const id = this.#id as string;
-    const outcome = await toExitOutcome(this.#assignment, this.#context, {
+    return toExitOutcome(this.#assignment, this.#context, {
       id,
       fields,
       isOomReported: OOMKilled,
@@ -589,8 +590,6 @@ export class ContainerAttempt implements RunningAttempt {
       wasUnobserved: this.#exitedUnobserved,
       hadLiveRestore: this.#hadLiveRestore,
     });
-    const { docker } = this.#context;
-    return collectFromContainer(outcome, this.#assignment, this.#hooks, { docker, id });
   }
 
   async #errorToOutcome(error: Error): Promise<ExecutionOutcome> {

@@ -3,19 +3,13 @@
  * so it sends all that lies below the fixed beginning of each pattern, such as `out` in `out/*.csv`.
  */
 import { posix } from 'node:path';
-import type { Readable } from 'node:stream';
 import { splitPattern } from '../../../model/options/collect.ts';
 import type { Assignment } from '../../../protocol/schemas/workers.ts';
 import type { FolderEntry } from '../../../shared/folder-archive.ts';
 import { readEntries } from '../../../shared/tar.ts';
-import {
-  FileSelection,
-  getPatterns,
-  hasWildcard,
-  toCollectFailure,
-  withFiles,
-} from '../collect.ts';
+import { collectFiles, getPatterns, mayHaveFiles } from '../collect.ts';
 import type { ExecutionOutcome, ExecutorHooks } from '../executor.ts';
+import { type FileSelection, hasWildcard } from '../file-selection.ts';
 import { CONTAINER_WORK_DIRECTORY } from '../work-directory.ts';
 import type { DockerClient } from './client.ts';
 import { DockerUnavailableError } from './engine/errors.ts';
@@ -31,7 +25,7 @@ interface Container {
   readonly cwd: string;
 }
 
-/** Adds the files to the outcome of a success, or makes it a failure. Rejects if the engine is down. */
+/** See `collectFiles`. Rejects if the engine is down. */
 export async function collectFromContainer(
   outcome: ExecutionOutcome,
   assignment: Assignment,
@@ -39,35 +33,18 @@ export async function collectFromContainer(
   { docker, id }: Omit<Container, 'cwd'>,
 ): Promise<ExecutionOutcome> {
   const patterns = getPatterns(assignment);
-  if (patterns.length === 0 || outcome.state !== 'succeeded') return outcome;
+  if (patterns.length === 0 || !mayHaveFiles(outcome)) return outcome;
 
   const inspected = await docker.containers.inspect(id);
   const cwd = inspected.Config.WorkingDir || '/';
-  const origin = { readSent: hooks.readSent, cwd: posix.relative(CONTAINER_WORK_DIRECTORY, cwd) };
-  const entries = readOutput({ docker, id, cwd }, patterns, new FileSelection(patterns, origin));
-
-  try {
-    return await whileCopying(findDetourLink(inspected), () => withFiles(outcome, hooks, entries));
-  } catch (error) {
+  const source = {
+    patterns,
+    cwd: posix.relative(CONTAINER_WORK_DIRECTORY, cwd),
+    read: (selection: FileSelection) => readOutput({ docker, id, cwd }, patterns, selection),
     // The attempt collects again when the engine is back, instead of repeating its work.
-    if (error instanceof DockerUnavailableError) throw error;
-    return toCollectFailure(outcome, error as Error);
-  }
-}
-
-/** The fixed beginnings of the patterns, without those that lie below another. */
-function listBases(patterns: readonly string[]): string[][] {
-  const bases: string[][] = [];
-  const beginnings = patterns.map(splitPattern).map((names) => {
-    const firstWildcard = names.findIndex(hasWildcard);
-    return firstWildcard < 0 ? names : names.slice(0, firstWildcard);
-  });
-
-  for (const names of beginnings.toSorted((a, b) => a.length - b.length)) {
-    const isCovered = bases.some((base) => base.every((name, index) => name === names[index]));
-    if (!isCovered) bases.push(names);
-  }
-  return bases;
+    isOutage: (error: unknown) => error instanceof DockerUnavailableError,
+  };
+  return whileCopying(findDetourLink(inspected), () => collectFiles(outcome, source, hooks));
 }
 
 async function* readOutput(
@@ -75,50 +52,65 @@ async function* readOutput(
   patterns: readonly string[],
   selection: FileSelection,
 ): AsyncGenerator<FolderEntry> {
-  const { docker, id, cwd } = container;
-  for (const base of listBases(patterns)) {
-    if (!(await existsWithoutLinks(container, base))) continue;
-
-    const path = posix.join(cwd, ...base);
-    const archive = await docker.archives.open(id, path);
-    // Each name in the archive begins with the last name of the path, if the path has one.
-    const skipped = path === '/' ? 0 : 1;
-    const toPath = (name: string) => [...base, ...splitPattern(name).slice(skipped)].join('/');
-    yield* selectEntries(archive, toPath, selection);
+  const found = await Array.fromAsync(patterns, (pattern) => findBase(container, pattern));
+  const read: string[][] = [];
+  for (const base of found.filter((base) => base !== null).sort((a, b) => a.length - b.length)) {
+    if (read.some((above) => above.every((name, index) => name === base[index]))) continue;
+    read.push(base);
+    yield* selectEntries(container, base, selection);
   }
-  selection.checkComplete();
 }
 
-/** Throws at a link, because the engine would follow it. */
-async function existsWithoutLinks({ docker, id, cwd }: Container, base: readonly string[]) {
-  for (let length = 1; length <= base.length; length++) {
-    const path = base.slice(0, length).join('/');
-    const response = await docker.archives.head(id, posix.join(cwd, path));
-    if (response === null) return false;
+/**
+ * The fixed beginning of a pattern, or null if it does not exist. It ends before a link, because the
+ * engine would follow that.
+ */
+async function findBase({ docker, id, cwd }: Container, pattern: string): Promise<string[] | null> {
+  const base: string[] = [];
+  for (const name of splitPattern(pattern)) {
+    if (hasWildcard(name)) break;
+    const response = await docker.archives.head(id, posix.join(cwd, ...base, name));
+    if (response === null) return null;
 
     const { mode = 0 } = getPathStat(response);
-    if ((mode & MODE_SYMLINK) !== 0)
-      throw new Error(`${path} is a link: let the command write a copy`);
+    if ((mode & MODE_SYMLINK) !== 0) break;
+    base.push(name);
   }
-  return true;
+  return base;
 }
 
 async function* selectEntries(
-  archive: Readable,
-  toPath: (name: string) => string,
+  container: Container,
+  base: readonly string[],
   selection: FileSelection,
 ): AsyncGenerator<FolderEntry> {
-  for await (const { header, content } of readEntries(archive)) {
+  const { docker, id, cwd } = container;
+  const source = posix.join(cwd, ...base);
+  // Each name in the archive begins with the last name of the source, if the source has one.
+  const skipped = source === '/' ? 0 : 1;
+  const hardLinks: string[] = [];
+
+  for await (const { header, content } of readEntries(await docker.archives.open(id, source))) {
     const { type, size, mode, mtime } = header;
-    const path = toPath(header.name);
+    const path = [...base, ...splitPattern(header.name).slice(skipped)].join('/');
 
     if (type === 'file') {
       if (await selection.selectFile(path, async () => ({ size, mtime })))
         yield { path, type, size, isExecutable: (mode & 0o100) !== 0, content };
+    } else if (type === 'link') {
+      if (selection.covers(path)) hardLinks.push(path);
     } else if (type === 'symlink') {
-      await selection.checkLink(path, header.linkname ?? '');
+      await selection.noteLink(path, header.linkname ?? '');
     } else if (type !== 'directory') {
-      selection.checkIrregular(path);
+      selection.noteIrregular(path);
     }
+  }
+
+  // An archive has a file's content only under the first of its names. The other names are fetched
+  // afterwards, because the engine locks the container while it sends an archive.
+  for (const path of hardLinks) {
+    // Podman takes a path for a pattern, and would send another file.
+    if (/[*?[\\]/.test(path) && (await docker.isPodman())) selection.noteIrregular(path);
+    else yield* selectEntries(container, path.split('/'), selection);
   }
 }

@@ -17,6 +17,7 @@ import type { Clock, Timer } from '../../../shared/clock.ts';
 import type { Logger, LogLevel } from '../../../shared/logger.ts';
 import type { ResourceSample } from '../../resources/cgroups.ts';
 import { readProcessKey } from '../../resources/processes.ts';
+import { mayHaveFiles } from '../collect.ts';
 import type { CommandOutput, RunningCommand } from '../command.ts';
 import { errorToOutcome } from '../errors.ts';
 import {
@@ -74,8 +75,8 @@ interface AttemptContext extends AttemptPlan {
   readonly clock: Clock;
   readonly logger: Logger;
   readonly launchers: Launchers;
-  /** Adds the files to a success, or makes it a failure. Null if the task collects nothing. */
-  readonly collect: ((success: ExecutionOutcome) => Promise<ExecutionOutcome>) | null;
+  /** Adds the files to the outcome. Null if the task collects nothing. */
+  readonly collect: ((outcome: ExecutionOutcome) => Promise<ExecutionOutcome>) | null;
   readonly onFinished: () => void;
 }
 
@@ -314,7 +315,10 @@ export class ExecAttempt implements RunningAttempt, ProgramEvents {
     this.#context.group?.remove();
 
     const { collect } = this.#context;
-    if (collect === null || outcome.state !== 'succeeded') this.#resolve(outcome);
+    // An evicted program has filled the disk, which a copy of its files would make worse.
+    const wasEvicted = this.#eviction !== null && outcome.state !== 'succeeded';
+    const hasFiles = this.#exit !== null && !wasEvicted && mayHaveFiles(outcome);
+    if (collect === null || !hasFiles) this.#resolve(outcome);
     else void collect(outcome).then((collected) => this.#resolve(collected));
   }
 

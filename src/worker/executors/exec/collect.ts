@@ -2,27 +2,24 @@
 import { lstat, readdir, readlink } from 'node:fs/promises';
 import { join, posix, relative } from 'node:path';
 import { type FolderEntry, readFile } from '../../../shared/folder-archive.ts';
-import { FileSelection, toCollectFailure, withFiles } from '../collect.ts';
+import { collectFiles } from '../collect.ts';
 import type { ExecutionOutcome, ExecutorHooks } from '../executor.ts';
+import type { FileSelection } from '../file-selection.ts';
 import type { AttemptPlan } from './attempt.ts';
 import type { WorkDirectory } from './program.ts';
 
-/** Adds the files to the outcome of a success, or makes it a failure. Never rejects. */
+/** See `collectFiles`. Never rejects. */
 export function collectFromProgram(
-  success: ExecutionOutcome,
+  outcome: ExecutionOutcome,
   { program, settings, work }: AttemptPlan,
   hooks: ExecutorHooks,
 ): Promise<ExecutionOutcome> {
   // A program that collects always has a working directory of its own.
   const { path, sent } = work as WorkDirectory;
   const directory = program.cwd ?? path;
-  const origin = { readSent: hooks.readSent, cwd: relative(path, directory), stamps: sent };
-  const selection = new FileSelection(settings.collect, origin);
-
-  const entries = readOutput(directory, selection, program.user?.uid);
-  return withFiles(success, hooks, entries).catch((error: Error) =>
-    toCollectFailure(success, error),
-  );
+  const read = (selection: FileSelection) => readOutput(directory, selection, program.user?.uid);
+  const source = { patterns: settings.collect, cwd: relative(path, directory), stamps: sent, read };
+  return collectFiles(outcome, source, hooks);
 }
 
 /**
@@ -45,13 +42,12 @@ async function* readOutput(
         if (await selection.selectFile(path, () => lstat(source)))
           yield* readFile(source, path, uid);
       } else if (entry.isSymbolicLink()) {
-        await selection.checkLink(path, await readlink(source));
+        await selection.noteLink(path, await readlink(source));
       } else {
-        selection.checkIrregular(path);
+        selection.noteIrregular(path);
       }
     }
   }
 
   yield* readFolder('');
-  selection.checkComplete();
 }

@@ -251,7 +251,7 @@ export class ExecExecutor implements Executor {
       collect:
         plan.settings.collect.length === 0
           ? null
-          : (success) => collectFromProgram(success, plan, hooks),
+          : (outcome) => collectFromProgram(outcome, plan, hooks),
       onFinished: () => {
         this.#running.delete(attempt);
         const remove = (): Promise<void> => this.#scratches.remove(scratch);

@@ -15,7 +15,8 @@ function setUp(t: Test, directory = join(t.testdir(), 'collected')) {
   const clock = new ManualClock();
   const store = new FileStore({ directory, maxBytes: 1 << 20, clock, logger: silentLogger });
   t.teardown(() => store.close());
-  const put = (epoch: number, size: number) => store.store({ taskId: 'a:1', epoch }, [file(size)]);
+  const put = (epoch: number, size: number, hasFailed = false) =>
+    store.store({ taskId: 'a:1', epoch, hasFailed }, [file(size)]);
   const listEpochs = () => store.list().map(({ epoch }) => epoch);
   return { directory, clock, store, put, listEpochs };
 }
@@ -57,6 +58,29 @@ t.test('the oldest archives make room, but not for an archive that is too large'
 
   await put(5, 900_000);
   t.same(listEpochs(), [5]);
+});
+
+t.test('failures go first, and never displace a success, also after a restart', async (t) => {
+  const before = setUp(t);
+  await before.put(1, 400_000);
+  await before.put(2, 300_000, true);
+
+  const { store, put, listEpochs } = setUp(t, before.directory);
+  await put(3, 300_000, true);
+  await put(4, 300_000, true);
+  t.same(listEpochs().sort(), [1, 3, 4]);
+
+  await t.rejects(put(5, 700_000, true), { message: /do not fit/ });
+  await put(6, 300_000);
+  t.same(listEpochs().sort(), [1, 4, 6]);
+
+  // The success ends first, and takes the room that the failure has counted on.
+  async function* slowly() {
+    await put(8, 300_000);
+    yield file(300_000);
+  }
+  await store.store({ taskId: 'a:1', epoch: 7, hasFailed: true }, slowly());
+  t.same(listEpochs().sort(), [1, 6, 8]);
 });
 
 t.test('archives that are written together do not count against each other', async (t) => {

@@ -31,7 +31,7 @@ const LAST_LINES = 5;
 const ERROR_LINE = /\b(?:error|fatal|failed|cannot|denied|refused)\b/i;
 /** What tools write after the error itself. */
 const TRAILER =
-  /^(?:make(?:\[\d+\])?: |npm (?:error|ERR!) A complete log|exit status \d|Node\.js v\d|Aborted|Try '.* --help')/;
+  /^(?:make(?:\[\d+\])?: |npm (?:error|ERR!) A complete log|exit status \d|Node\.js v\d|Aborted|quorate: no files were kept|Try '.* --help')/;
 
 /** The last lines that have text, without colours. */
 export const getLastLines = (output: string): string[] =>

@@ -1,7 +1,7 @@
 /**
- * Serves the files that a task has collected. They lie on the node of the attempt that has
- * succeeded, and the state has only their size and checksum. So each page is fetched from that
- * worker, as a page of a log is (log-chunks.ts).
+ * Serves the files that a task has collected. They lie on the node of the task's last attempt, and
+ * the state has only their size and checksum. So each page is fetched from that worker, as a page
+ * of a log is (log-chunks.ts).
  */
 
 import { decodeOutput } from '../../../../client/tasks/output.ts';
@@ -26,7 +26,7 @@ export function fileHandlers(options: HandlersOptions) {
   let readers = 0;
 
   return implement({
-    getFiles: async ({ params: { id }, query: { from = 0 } }, context) => {
+    getFiles: async ({ params: { id }, query: { from = 0, allowFailed = false } }, context) => {
       await replica.read();
       const { caller = null } = context;
       const task = requireTask(replica, id, caller);
@@ -36,7 +36,7 @@ export function fileHandlers(options: HandlersOptions) {
           `the files of task ${id} can contain secrets, so only an admin or the token that has submitted the task may read them`,
         );
 
-      const files = requireFiles(task);
+      const files = requireFiles(task, allowFailed);
       if (from >= files.bytes) return { data: '', sha256: files.sha256, next: null };
 
       if (readers >= MAX_READERS)
@@ -47,7 +47,7 @@ export function fileHandlers(options: HandlersOptions) {
   });
 }
 
-function requireFiles({ id, status, options }: Task): CollectedFiles {
+function requireFiles({ id, status, options }: Task, allowFailed: boolean): CollectedFiles {
   if (options.kind === 'workflow')
     throw new QuorateError(
       'filesNotFound',
@@ -56,11 +56,16 @@ function requireFiles({ id, status, options }: Task): CollectedFiles {
   if (status.finishedAt === null)
     throw new QuorateError('taskNotFinished', `task ${id} has no files yet: wait for its end`);
 
-  const files = status.state === 'succeeded' ? status.result?.files : undefined;
+  const files = status.result?.files;
   if (files === undefined)
     throw new QuorateError(
       'filesNotFound',
-      `task ${id} has no files: only a task with 'collect' has them, after it has succeeded`,
+      `task ${id} has no files: only a task with 'collect' has them, if its command has written some`,
+    );
+  if (status.state !== 'succeeded' && !allowFailed)
+    throw new QuorateError(
+      'filesNotFound',
+      `task ${id} has not succeeded, so its files may be incomplete: to get them anyway, set allowFailed (in Python, allow_failed)`,
     );
   return files;
 }
@@ -91,7 +96,7 @@ async function readPage(
     );
 
   if (response === 'unconnected' && !context.forwarded) {
-    const page = await askOtherManagers(options, taskId, from, context);
+    const page = await askOtherManagers(options, task, from, context);
     if (page !== null) return page;
   }
 
@@ -111,11 +116,13 @@ async function readPage(
 /** Returns null if no other manager can reach the worker. */
 async function askOtherManagers(
   { replica, config, call }: HandlersOptions,
-  id: string,
+  { id, status }: Task,
   from: number,
   { caller, signal }: CallContext,
 ): Promise<FilesPage | null> {
-  const input = { params: { id }, query: { from }, body: null };
+  // A manager of 0.15.0 refuses `allowFailed`, and can still serve a success.
+  const query = status.state === 'succeeded' ? { from } : { from, allowFailed: true };
+  const input = { params: { id }, query, body: null };
   const authorization = caller?.authorization ?? null;
   const limits = { timeoutMs: RELAY_MS, forwarded: true, authorization, signal };
 

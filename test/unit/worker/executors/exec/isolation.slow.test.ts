@@ -177,8 +177,7 @@ t.test('a new worker removes the scratch directories of a dead one only', async 
 });
 
 t.test('root removes a directory that it has not handed over yet', needsRoot, async (t) => {
-  const user = { uid: 54_321, gid: 54_321, name: '54321', home: null };
-  const scratches = new ScratchDirectories('unpacking', user, silentLogger);
+  const scratches = new ScratchDirectories('unpacking', chooseOtherUser(), silentLogger);
   const scratch = scratches.create(undefined, { isFilledLater: true });
   t.teardown(() => rmSync(scratch, { recursive: true, force: true }));
   mkdirSync(join(scratch, 'work/src'), { recursive: true });

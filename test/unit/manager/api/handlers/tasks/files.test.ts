@@ -78,6 +78,32 @@ t.test('any manager serves the files of the attempt that has succeeded', async (
   await t.rejects(read(), { code: 'filesGone', message: /damaged/ });
 });
 
+t.test(
+  'the files of a failure are served only on request, also through another manager',
+  async (t) => {
+    const sim = await VirtualCluster.open({ managers: 3 });
+    const [connected, unconnected] = sim.followers as [VirtualManager, VirtualManager];
+    const ask = (query: object) =>
+      sim.call(unconnected, 'getFiles', { params: { id: 'a' }, query });
+
+    const { session } = await register(sim, 'n1', [RELEASE_MARK]);
+    await sim.wait(sim.submit(sim.leader, { id: 'a', run, maxAttempts: 1 }));
+    await sim.elapse(100);
+    const { epoch } = await getTask(sim, 'a');
+    const end = { taskId: 'a', epoch, state: 'failed', result: { exitCode: 1, files: FILES } };
+    await sim.wait(sim.report(sim.leader, 'n1', session, [end]));
+    connect(connected, new Map([[epoch, ARCHIVE]]));
+
+    t.equal(await sim.codeOf(ask({})), 'filesNotFound');
+    const pages = readArchive(
+      'a',
+      (from) => sim.wait(ask({ from, allowFailed: true })),
+      systemClock,
+    );
+    t.same(Buffer.concat(await Array.fromAsync(pages)), ARCHIVE);
+  },
+);
+
 t.test("a third party's worker never gets a task that collects", async (t) => {
   const sim = await VirtualCluster.open();
   await register(sim, 'other', []);

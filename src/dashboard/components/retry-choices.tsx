@@ -1,5 +1,6 @@
 import { useRef } from 'preact/hooks';
 import { ABORTED_STEPS_FLAG, type AbortedStepsChoice } from '../../model/steps/history.ts';
+import { mentions } from '../../model/tasks/error-text.ts';
 import { AFTER_ROLLBACK_FLAG } from '../../model/workflow.ts';
 import { write } from '../write.ts';
 import { ActionButton, ConfirmButton } from './action-button.tsx';
@@ -40,7 +41,7 @@ export function RetryChoices({
   return (
     <>
       <ErrorMessage error={error} />
-      {message.includes(AFTER_ROLLBACK_FLAG) && (
+      {mentions(message, AFTER_ROLLBACK_FLAG) && (
         <p class="task-notice">
           <ConfirmButton
             text="Retry despite the rollback"
@@ -48,7 +49,7 @@ export function RetryChoices({
           />
         </p>
       )}
-      {message.includes(ABORTED_STEPS_FLAG) && (
+      {mentions(message, ABORTED_STEPS_FLAG) && (
         <p class="task-notice">
           <ActionButton act={() => retry({ abortedSteps: 'repeat' })}>
             Repeat aborted steps

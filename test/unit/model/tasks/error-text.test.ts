@@ -4,6 +4,7 @@ import { splitReport } from '../../../../src/manager/api/handlers/nodes/reports.
 import {
   formatErrorChain,
   formatTitle,
+  mentions,
   summarizeError,
 } from '../../../../src/model/tasks/error-text.ts';
 import { parseStack } from '../../../../src/shared/v8-stack.ts';
@@ -158,4 +159,9 @@ t.test('a title shows the status, unless the message has it as a word', async (t
   t.equal(toTitle('failed with HTTP 500.'), 'failed with HTTP 500.');
   for (const message of ['GET /orders/500 failed', 'no order 15003', 'no product x-500'])
     t.equal(toTitle(message), `${message} (status 500)`);
+});
+
+t.test("a task's id does not pass for the flag that a refusal suggests", async (t) => {
+  t.ok(mentions('To run it anyway: quorate retry --after-rollback a', '--after-rollback'));
+  t.notOk(mentions('task ship--after-rollback cannot be retried', '--after-rollback'));
 });

@@ -75,7 +75,7 @@ async function predictRefusals(client: Client, taskIds: string[], flags: Flags) 
     const batch = taskIds.slice(from, from + MAX_NAMED_RETRIES);
     const results = await client
       .retryNamed(batch, { ...toOptions(flags), dryRun: true })
-      .catch(skipIfUnpredictable);
+      .catch(skipIfDenied);
     if (results === null) break;
 
     for (const [index, id] of batch.entries()) {
@@ -84,15 +84,6 @@ async function predictRefusals(client: Client, taskIds: string[], flags: Flags) 
     }
   }
   return refused;
-}
-
-/** During a rolling upgrade, a manager of 0.14.0 rejects the unknown field `dryRun`. */
-function skipIfUnpredictable(error: unknown): null {
-  const isUnknown = error instanceof QuorateError && error.code === 'invalidRequest';
-  if (!isUnknown) return skipIfDenied(error);
-
-  printStderr('a manager is too old to predict refusals, so the list may include refused tasks');
-  return null;
 }
 
 type Retried = Pick<RetriedTask, 'id' | 'state' | 'dependents'>;
@@ -114,7 +105,7 @@ function printDependents(ids: readonly string[], flags: Flags): void {
 function reportRejected(rejected: readonly TaskRejection[]): void {
   if (rejected.length === 0) return;
   for (const { id, detail } of rejected.slice(0, MAX_SHOWN))
-    printStderr(`${id} was not tried again: ${detail}`);
+    printStderr(detail.includes(`task ${id} `) ? detail : `${id} was not tried again: ${detail}`);
   if (rejected.length > MAX_SHOWN) printStderr('further dependents were not tried again either');
   process.exitCode = EXIT.failed;
 }

@@ -7,7 +7,7 @@ import type {
   WorkflowView,
 } from '../../protocol/schemas/workflows.ts';
 import { formatMemberInput, formatOwnError } from '../../protocol/text/members.ts';
-import { toErrorCode, UsageError } from '../../terminal/exit.ts';
+import { UsageError } from '../../terminal/exit.ts';
 import {
   colorizeState,
   formatCount,
@@ -80,15 +80,8 @@ async function list(client: Client, max: number, flags: Flags): Promise<boolean>
   const filter = { ...(state && { state }), ...(text && { text }) };
   const hasFilter = state !== undefined || text !== undefined;
   const ifEmpty = hasFilter ? 'no such workflows' : 'no workflows or arrays yet';
-  const print = (query: Parameters<Client['workflows']['list']>[0]): Promise<boolean> =>
-    printFirst(flags, client.workflows.list(query), max, formatWorkflows, ifEmpty);
-  if (flags.json === true) return print(filter);
-
-  return print({ ...filter, omitChildren: true }).catch((error: unknown) => {
-    // During an upgrade, a manager of 0.14.0 refuses that parameter.
-    if (toErrorCode(error) !== 'invalidRequest') throw error;
-    return print(filter);
-  });
+  const query = flags.json === true ? filter : { ...filter, omitChildren: true };
+  return printFirst(flags, client.workflows.list(query), max, formatWorkflows, ifEmpty);
 }
 
 const formatWorkflows = (views: readonly WorkflowView[]): string =>

@@ -29,20 +29,18 @@ t.test('--after-rollback reaches a single retry, a bulk retry and its dry run', 
   t.same(seen, [true, true, true]);
 });
 
-t.test(
-  'a dry run with ids asks the leader, unless that is too old or the token may only read',
-  async (t) => {
-    const predict = (retryNamed: (ids: string[], options: { dryRun?: true }) => Promise<unknown>) =>
-      RETRY.predictRefusals?.({ retryNamed } as never, ['a', 'b'], { dryRun: true } as never);
+t.test('a dry run with ids asks the leader, unless the token may only read', async (t) => {
+  const predict = (retryNamed: (ids: string[], options: { dryRun?: true }) => Promise<unknown>) =>
+    RETRY.predictRefusals?.({ retryNamed } as never, ['a', 'b'], { dryRun: true } as never);
 
-    const error = new QuorateError('retryRejected', 'refunded');
-    const refused = await predict(async (_, { dryRun }) => {
-      t.equal(dryRun, true);
-      return [{ state: 'failed', dependents: [] }, error];
-    });
-    t.same(refused, [{ id: 'b', error }]);
+  const error = new QuorateError('retryRejected', 'refunded');
+  const refused = await predict(async (_, { dryRun }) => {
+    t.equal(dryRun, true);
+    return [{ state: 'failed', dependents: [] }, error];
+  });
+  t.same(refused, [{ id: 'b', error }]);
 
-    for (const code of ['invalidRequest', 'permissionDenied'] as const)
-      t.same(await predict(() => Promise.reject(new QuorateError(code, 'refused'))), []);
-  },
-);
+  const refuse = (code: QuorateError['code']) => () => Promise.reject(new QuorateError(code, 'no'));
+  t.same(await predict(refuse('permissionDenied')), []);
+  await t.rejects(async () => predict(refuse('invalidRequest')), { code: 'invalidRequest' });
+});

@@ -157,6 +157,12 @@ export type SubmittedWorkflow = Static<typeof SubmittedWorkflowSchema>;
 const PendingReason = (description: string) =>
   Type.Optional(Type.Enum([...PENDING_REASONS], { description }));
 
+const BeforeRetry = Type.Optional(
+  Type.Enum(['succeeded', 'ran'], {
+    description: 'What the task did before a retry, if it has been skipped or has not run since',
+  }),
+);
+
 /** A task of a workflow with its edges, without input and result. */
 export const WorkflowTaskSchema = Type.Object({
   id: Type.String(),
@@ -171,6 +177,7 @@ export const WorkflowTaskSchema = Type.Object({
     description:
       'Whether the task was skipped because there was no need to run it. Its state is then `cancelled`',
   }),
+  beforeRetry: BeforeRetry,
   allowed: Type.Boolean({
     description: 'Whether the task has failed, but was allowed to by `allowFailure`',
   }),
@@ -255,6 +262,7 @@ const WorkflowStageSchema = Type.Object({
         'The first task of the stage that has failed by itself, and not because of another task. A failure that `allowFailure` allows does not count',
     }),
   ),
+  beforeRetry: BeforeRetry,
   notRun: Type.Optional(
     Type.Integer({
       description:

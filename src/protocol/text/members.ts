@@ -11,6 +11,10 @@ export function formatMemberInput({ matrix, input, inputPreview = '' }: Workflow
     .join(' ');
 }
 
+/** A note for the state of a member, such as a refund that is skipped now, but has paid before. */
+export const formatEarlierRun = ({ beforeRetry }: WorkflowTask): string =>
+  beforeRetry === undefined ? '' : ` (${beforeRetry} before the retry)`;
+
 /** The error of a member on one line. Empty unless the member has failed by itself. */
 export const formatOwnError = ({ state, causedBy, error }: WorkflowTask): string =>
   state === 'failed' && causedBy === null ? summarizeError(error ?? '') : '';

@@ -1,6 +1,7 @@
 /** Follows a workflow or array on the terminal. The tasks of a workflow are called its members. */
 import type { Client } from '../../../client/client.ts';
 import type { WorkflowTask, WorkflowView } from '../../../protocol/schemas/workflows.ts';
+import { formatEarlierRun } from '../../../protocol/text/members.ts';
 import { colorizeState, formatCount, formatDuration } from '../../../terminal/output.ts';
 import { formatConditionNote } from '../text/describe.ts';
 import { ProgressBar } from '../text/progress-bar.ts';
@@ -41,12 +42,12 @@ export function formatCounts({
  */
 export function formatMemberState(task: WorkflowTask): string {
   const { state, skipped, allowed, pendingReason, retrying } = task;
-  if (skipped) return 'skipped';
+  if (skipped) return `skipped${formatEarlierRun(task)}`;
   // A note such as ` (retrying)` depends only on why the task waits, and not on `state`.
   const note = allowed
     ? ' (allowed)'
     : formatConditionNote({ state: 'pending', pendingReason, retrying });
-  return colorizeState(state ?? 'purged') + note;
+  return colorizeState(state ?? 'purged') + note + formatEarlierRun(task);
 }
 
 /** `release:test failed on node-1 after 3s: exit code 1` */

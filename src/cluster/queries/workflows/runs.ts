@@ -32,6 +32,26 @@ export function hasAttemptSince(reader: Reader, task: Task, sinceMs: number): bo
   );
 }
 
+/**
+ * What a member had done before a retry, if its state would now hide that. For example, a refund
+ * waits again, and is skipped once the retried shipment has succeeded.
+ */
+export function findRunBeforeRetry(reader: Reader, task: Task | null): 'succeeded' | 'ran' | null {
+  if (task === null || task.status.retriedAt === 0) return null;
+  const { attempts, retriedAt } = task.status;
+  const { outcome, hasRun } = getEnding(task);
+  const earlier = attempts.filter(({ assignedAt }) => assignedAt < retriedAt);
+
+  const isSkipped = outcome === 'skipped';
+  if (hasRun && !isSkipped) return null;
+  if (earlier.some((attempt) => attempt.outcome === 'succeeded')) return 'succeeded';
+  if (!isSkipped) return null;
+  const isArray = task.options.kind === 'workflow';
+  return (isArray ? !hasRun && hasAttemptSince(reader, task, 0) : earlier.length > 0)
+    ? 'ran'
+    : null;
+}
+
 export const hasFailed = (task: Task): boolean =>
   ['failed', 'cancelled'].includes(getEnding(task).outcome);
 

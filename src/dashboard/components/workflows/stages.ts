@@ -89,17 +89,19 @@ export const stageLink = (workflowId: string, { id, type }: WorkflowStage): stri
 export function stageState(stage: WorkflowStage): { readonly tone: string; readonly word: string } {
   const { counts, size, failedTask, startedAt, readyAt, pendingReason, retrying } = stage;
   const unfinished = counts.pending + counts.running;
+  // After a retry, a refund that has been paid waits again, and is then skipped.
+  const earlier = stage.beforeRetry && `${stage.beforeRetry} earlier`;
 
   if (unfinished > 0) {
     const unstarted = readyAt === null ? 'blocked' : 'pending';
     const state = counts.pending === size ? unstarted : 'running';
     const word = getCondition({ state, pendingReason, retrying });
-    return { tone: word, word };
+    return { tone: word, word: (state === 'blocked' && earlier) || word };
   }
 
   const worst = ORDER.find((state) => counts[state]) ?? 'purged';
   // Only the cause of a failure is red, so that it stands out.
   const hasFailedByDependency = worst === 'failed' && failedTask === null && startedAt === null;
   if (hasFailedByDependency) return { tone: 'cancelled', word: 'not run' };
-  return { tone: worst, word: worst };
+  return { tone: worst, word: (worst === 'skipped' && earlier) || worst };
 }

@@ -2,7 +2,11 @@ import { useEffect, useState } from 'preact/hooks';
 import { getCondition } from '../../../model/tasks/condition.ts';
 import type { MemberState } from '../../../model/workflow.ts';
 import type { WorkflowTask } from '../../../protocol/schemas/workflows.ts';
-import { formatMemberInput, formatOwnError } from '../../../protocol/text/members.ts';
+import {
+  formatEarlierRun,
+  formatMemberInput,
+  formatOwnError,
+} from '../../../protocol/text/members.ts';
 import { callApi, keepIfMore } from '../../api.ts';
 import { linkTo } from '../../router.ts';
 import { clusterNow, duration } from '../../text.ts';
@@ -182,12 +186,13 @@ const listColumns = (
   {
     title: 'State',
     class: 'wide',
-    cell: ({ state, skipped, pendingReason, retrying }) => (
-      <State
-        of={
-          skipped ? 'skipped' : getCondition({ state: state ?? 'purged', pendingReason, retrying })
-        }
-      />
+    cell: (task) => (
+      <>
+        <State
+          of={task.skipped ? 'skipped' : getCondition({ ...task, state: task.state ?? 'purged' })}
+        />
+        {formatEarlierRun(task)}
+      </>
     ),
   },
   {

@@ -6,6 +6,7 @@
  * exists, as after a purge.
  */
 
+import { findRunBeforeRetry } from '../../../../cluster/queries/workflows/runs.ts';
 import { collapse } from '../../../../cluster/queries/workflows/stages.ts';
 import {
   countActiveMembers,
@@ -159,6 +160,7 @@ function readMember(
 ): Member {
   const view = memberView(reader.state, id, task);
   const state = getCountedState(reader.state, task, view, activeCounts);
+  const beforeRetry = findRunBeforeRetry(reader, task);
   const queuedAt =
     task &&
     toWallTime(reader.state.clockSegments, Math.max(task.submitted.at, task.status.retriedAt));
@@ -178,6 +180,7 @@ function readMember(
     queuedAt,
     startedAt: state === 'pending' || view.causedBy !== null ? null : view.startedAt,
     finishedAt: view.finishedAt,
+    ...(beforeRetry && { beforeRetry }),
   };
   if (task === null || !view.isArray) return member;
 
@@ -308,6 +311,7 @@ function toStage(group: readonly Member[], find: MemberFinder): WorkflowStage {
   const areAllRetrying = unfinished.length > 0 && unfinished.every(({ retrying }) => retrying);
 
   const notRun = group.filter((member) => member.notRun === 1).length;
+  const beforeRetry = group.find((member) => member.beforeRetry)?.beforeRetry;
   const endTimes = group.map(({ finishedAt }) => finishedAt);
   return {
     id: first.id,
@@ -321,6 +325,7 @@ function toStage(group: readonly Member[], find: MemberFinder): WorkflowStage {
     ...(areAllRetrying && { retrying: true as const }),
     failedTask: group.find(({ failedTask }) => failedTask !== null)?.failedTask ?? null,
     ...(notRun > 0 && { notRun }),
+    ...(beforeRetry && { beforeRetry: isGroup ? 'ran' : beforeRetry }),
     ...findStartTimes(latestRun, readyTimes),
     finishedAt: unfinished.length > 0 ? null : pickTime(endTimes, Math.max),
   };

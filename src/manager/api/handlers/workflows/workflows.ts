@@ -8,6 +8,7 @@ import {
   listChildFailures,
   listChildResults,
 } from '../../../../cluster/queries/steps/history.ts';
+import { findRunBeforeRetry } from '../../../../cluster/queries/workflows/runs.ts';
 import {
   countActiveMembers,
   getCountedState,
@@ -197,9 +198,10 @@ export function workflowHandlers(options: HandlersOptions) {
       // The input of a handler is part of its own task.
       const texts = template?.run.type === 'handler' ? undefined : inputs;
       const isInState = selectState(query.state);
+      const reader = createReader();
       const { views, next } = takePage(
         clock,
-        listMembers(createReader(), owner, from),
+        listMembers(reader, owner, from),
         query.limit ?? DEFAULT_PAGE_SIZE,
         ({ index, id, task }) => {
           if (!isInStage(index)) return null;
@@ -207,10 +209,12 @@ export function workflowHandlers(options: HandlersOptions) {
           if (!isInState(task, view)) return null;
 
           const pendingReason = getPendingReason(task);
+          const beforeRetry = findRunBeforeRetry(reader, task);
           const inputPreview = previewInput(replica, task);
           return {
             ...view,
             ...(inputPreview !== null && { inputPreview }),
+            ...(beforeRetry && { beforeRetry }),
             ...(pendingReason && { pendingReason }),
             ...(isRetrying(state, id) && { retrying: true as const }),
             ...(task !== null && hasEmptyLog(task) && { hasEmptyLog: true as const }),

@@ -144,13 +144,21 @@ export class TaskChanges<Name extends string, Work extends AnyWork> extends Task
    * and deadlines. The copy is a new task, so all of its steps run again. If you give the copy an
    * `id`, repeating the call will not create a second task. The client's middleware does not run.
    * @throws QuorateError taskNotFound; taskNotFinished; uniqueConflict while an unfinished task has
-   * the same unique key; invalidRequest for a workflow or its members, except for a child that has
-   * succeeded; invalidRequest for a failed or cancelled task, which needs `retry` unless it is
-   * outdated, undone or past its deadline; and what `submit` throws.
+   * the same unique key; invalidRequest for a workflow or its members, except for a child or a
+   * program's element that has succeeded; invalidRequest for a failed or cancelled task, which needs
+   * `retry` unless it is outdated, undone or past its deadline; retryRejected after a rollback, unless
+   * you pass `afterRollback`; and what `submit` throws.
    */
-  async rerun(id: string, options: { readonly id?: string } = {}): Promise<SubmitResult> {
-    checkOptions('rerun', options, { id: true });
-    return rerun(this.caller, id, options.id ?? this.createTaskId());
+  async rerun(
+    id: string,
+    options: { readonly id?: string; readonly afterRollback?: boolean } = {},
+  ): Promise<SubmitResult> {
+    checkOptions('rerun', options, { id: true, afterRollback: 'boolean' });
+    const copyId = options.id ?? this.createTaskId();
+    return rerun(this.caller, id, {
+      id: copyId,
+      ...(options.afterRollback && { afterRollback: true }),
+    });
   }
 
   /** @internal QuorateClient makes UUIDs instead. Every command loads this class, so it must be small. */

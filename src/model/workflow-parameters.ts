@@ -98,3 +98,20 @@ export const countCombinations = (matrix: Matrix): number =>
 /** A JSON value as a program gets it in a variable: a string as it is, anything else as JSON. */
 export const toVariableText = (value: unknown): string =>
   typeof value === 'string' ? value : stringifyJson(value);
+
+/** The variables that tell a program which member or element it is. */
+export const toMemberVariables = (task: {
+  readonly workflowId?: string;
+  readonly member?: string;
+  readonly arrayIndex?: number;
+  readonly arraySize?: number;
+}) => ({
+  ...(task.workflowId !== undefined && {
+    QUORATE_WORKFLOW_ID: task.workflowId,
+    QUORATE_WORKFLOW_MEMBER: `${task.member}`,
+  }),
+  ...(task.arrayIndex !== undefined && {
+    QUORATE_ARRAY_INDEX: String(task.arrayIndex),
+    QUORATE_ARRAY_SIZE: String(task.arraySize),
+  }),
+});

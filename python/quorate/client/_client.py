@@ -316,15 +316,18 @@ class QuorateClient:
         # Without a view, the task has already succeeded after an earlier try of this call.
         return self.get_task(id) if view is None else to_task(view)
 
-    def rerun(self, task_id: str, /, *, id: str | None = None) -> Submitted:
+    def rerun(self, task_id: str, /, *, id: str | None = None, after_rollback: bool = False) -> Submitted:
         """Submits a copy of a finished task, with the same input and options, but without its dates.
 
         If you give the copy an `id`, repeating the call will not create a second task. Raises the errors
         of `submit`, and QuorateError: taskNotFound, taskNotFinished. For a workflow or one of its
         members, the code is invalidRequest. So it is for a failed or cancelled task, which needs `retry`
-        unless it is outdated, undone or past its deadline. A child that has succeeded can be rerun.
+        unless it is outdated, undone or past its deadline. A child or a program's element that has succeeded
+        can be rerun. After a rollback, the code is retryRejected, unless you pass `after_rollback`.
         """
-        return self._submit("rerunTask", {} if id is None else {"id": id}, task_id)
+        require_booleans(after_rollback=after_rollback)
+        body: dict[str, Any] = {"afterRollback": True} if after_rollback else {}
+        return self._submit("rerunTask", body if id is None else {**body, "id": id}, task_id)
 
     def cancel(self, id: str, *, reason: str | None = None, force: bool = False) -> Task:
         """Cancels a task or workflow.

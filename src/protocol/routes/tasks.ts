@@ -104,7 +104,7 @@ export const taskRoutes = {
     path: '/v1/tasks/:id/rerun',
     admission: 'submit',
     summary:
-      'Submit a copy of a finished task, with the same input and options. A failed or cancelled task is refused, unless it is outdated, undone or past its deadline. A repeated request with the same `id` for the copy creates only one task',
+      'Submit a copy of a finished task, with the same input and options. A failed or cancelled task is refused, unless it is outdated, undone or past its deadline. A repeated request with the same `id` for the copy creates only one task. With `edit`, that request replaces the input, options and dependencies, and the task may be in any state',
   },
   cancelTasks: {
     ...SUBMIT,

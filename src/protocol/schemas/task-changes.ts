@@ -3,6 +3,7 @@
 import { type Static, Type } from 'typebox';
 import { TASK_ROWS } from '../../model/options/task.ts';
 import { Closed, Duration, Id, Nullable, Time } from './common.ts';
+import { TaskRequestSchema } from './task-requests.ts';
 import { ALL_VIEW_FIELDS, KindFilterSchema, TaskStateSchema, type TaskView } from './tasks.ts';
 
 export const RerunBodySchema = Closed({
@@ -10,6 +11,11 @@ export const RerunBodySchema = Closed({
     ...Id,
     description: 'The id of the copy. Default: a new UUID v7',
   } as typeof Id),
+  afterRollback: Type.Optional(
+    Type.Boolean({ description: 'Submit the copy although a rollback has followed the failure' }),
+  ),
+  // A manager of 0.15.0 rejects unknown fields, so it cannot run the unedited task by mistake.
+  edit: Type.Optional(TaskRequestSchema),
 });
 
 export const TaskUpdateSchema = Closed({

@@ -5,7 +5,7 @@
 import { appendFile } from 'node:fs';
 import { promisify } from 'node:util';
 import { parsePayload, RawJson, stringifyJson } from '../../model/util/json-numbers.ts';
-import { toVariableText } from '../../model/workflow-parameters.ts';
+import { toMemberVariables, toVariableText } from '../../model/workflow-parameters.ts';
 import type { DependencyResult } from '../../protocol/handlers.ts';
 import type { Assignment } from '../../protocol/schemas/workers.ts';
 import type { ResultsPage } from '../../protocol/schemas/workflows.ts';
@@ -171,16 +171,9 @@ export async function* readPages(
 
 /** The variables for a task's place in a workflow, and for its files, which are in `directory`. */
 export function toWorkflowVariables(assignment: Assignment, directory: string) {
-  const { workflowId, member, arrayIndex, arraySize, hasResults, instance } = assignment;
+  const { hasResults, instance } = assignment;
   return {
-    ...(workflowId !== undefined && {
-      QUORATE_WORKFLOW_ID: workflowId,
-      QUORATE_WORKFLOW_MEMBER: `${member}`,
-    }),
-    ...(arrayIndex !== undefined && {
-      QUORATE_ARRAY_INDEX: String(arrayIndex),
-      QUORATE_ARRAY_SIZE: String(arraySize),
-    }),
+    ...toMemberVariables(assignment),
     ...(hasResults === true && { QUORATE_RESULTS_FILE: `${directory}/${RESULTS_FILE}` }),
     ...(instance === undefined && { QUORATE_VALUE_FILE: `${directory}/${VALUE_FILE}` }),
   };

@@ -492,6 +492,24 @@ async function measureLongestTask(browser: Browser, page: Page, address: string)
   return longest / 1000;
 }
 
+/** Runs the member or child of this page again as a copy, which needs a second question. */
+async function submitDespiteRollback(t: Test, page: Page, reason: RegExp): Promise<void> {
+  const before = page.url();
+  const dialog = page.getByRole('dialog');
+  await page.getByRole('button', { name: 'Edit and run again' }).click();
+  await dialog.getByRole('button', { name: 'Submit', exact: true }).click();
+
+  const message = await dialog.getByRole('alert').innerText();
+  t.match(message, reason);
+  t.notMatch(message, /--|quorate |afterRollback/);
+  t.equal(await dialog.getByRole('checkbox').count(), 0, 'the original cannot be deleted');
+  await screenshot(page, 'copy-after-rollback');
+
+  await dialog.getByRole('button', { name: 'Submit despite the rollback' }).click();
+  await dialog.getByRole('button', { name: 'are you sure' }).click();
+  await page.waitForURL(({ href }) => href !== before);
+}
+
 t.test('a retry after a rollback is refused, and then offered', async (t) => {
   const browser = await openBrowser(t);
   if (browser === null) return;
@@ -527,12 +545,23 @@ t.test('a retry after a rollback is refused, and then offered', async (t) => {
     await client.waitFor(id);
 
     const { page } = await openPage(browser, `${managers[0]}/${path}`);
+    if (id === 'second') {
+      await submitDespiteRollback(t, page, /has run after the failure/);
+      await page.goBack();
+    }
     await page.getByRole('button', { name: 'Retry', exact: true }).click();
     await page.getByRole('button', { name: 'Retry despite the rollback' }).click();
     t.notMatch(await page.getByRole('alert').allInnerTexts().then(String), /--|quorate |SDK/);
     await page.getByRole('button', { name: 'are you sure' }).click();
     await waitFor('the retry', async () => (await client.getTask(id)).state === 'succeeded');
     t.equal((await client.getTask(`${id}:ship`)).state, 'succeeded');
+
+    await page.goto(`${managers[0]}/workflows/${id}`);
+    await page
+      .getByRole('link', { name: /succeeded earlier/ })
+      .first()
+      .waitFor();
+    await screenshot(page, 'retried-rollback');
   }
 });
 
@@ -567,11 +596,17 @@ t.test('a refunded child asks before its retry, and a copy can replace its task'
   await page.getByRole('button', { name: 'Retry despite the rollback' }).waitFor();
   t.match(await page.getByText('no longer waits for it').innerText(), /replaced its work\.$/);
 
+  await submitDespiteRollback(t, page, /no longer waits for it/);
+  const copyId = page.url().split('/').at(-1) as string;
+  await client.waitFor(copyId);
+
+  await page.reload();
   await page.getByRole('button', { name: 'Edit and run again' }).click();
   await page.getByText('This task has finished 1 step.').waitFor();
   await page.getByRole('checkbox', { name: 'Delete the original' }).check();
   const before = page.url();
   await page.getByRole('button', { name: 'Submit', exact: true }).click();
   await page.waitForURL(({ href }) => href !== before);
-  await t.rejects(client.getTask(id), { code: 'taskNotFound' });
+  await t.rejects(client.getTask(copyId), { code: 'taskNotFound' });
+  t.equal((await client.getTask(id)).state, 'failed');
 });

@@ -62,6 +62,8 @@ export const SUBJECTS: readonly Subject[] = [
       'src/manager/api/handlers/run-again/check.ts',
       'src/worker/steps/backoffs.ts',
       'src/worker/steps/retries.ts',
+      'src/manager/api/handlers/run-again/facts.ts',
+      'src/manager/api/handlers/run-again/retry-refusals.ts',
     ],
     tests: [
       /(unit|integration)\/.*(retry|retries|run-again|saga|failed-children)/,

@@ -30,11 +30,18 @@ export async function openStory(
     findTask(sim.leader.replica.state, taskId(id), sim.leader.replica.finished);
   const getStatus = (id: string) => must(find(id), `${id} exists`).status;
 
-  async function report(id: string, state: 'running' | 'succeeded' | 'failed', fields = {}) {
+  async function report(
+    id: string,
+    state: 'running' | 'succeeded' | 'failed' | 'cancelled',
+    fields = {},
+    details = {},
+  ) {
     await sim.until(() => ['assigned', 'running'].includes(getStatus(id).state), `${id} starts`);
     const failure = { error: `secret error of ${id}`, nonRetryable: true };
     const result = state === 'failed' ? failure : { value: `secret result of ${id}` };
-    const items = [{ ...item(id, getStatus(id).epoch, state, result), ...fields }];
+    const items = [
+      { ...item(id, getStatus(id).epoch, state, { ...result, ...details }), ...fields },
+    ];
     const from = { nodeId: nodeId('n'), session: session(node.session) };
     await sim.wait(sim.leader.replica.propose([{ type: 'report', ...from, items }], 0));
   }

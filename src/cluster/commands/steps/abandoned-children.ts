@@ -8,7 +8,7 @@
  * so above such a task, the search only asks whether an ancestor has discarded its work. A task whose
  * retry only undoes it needs no search.
  *
- * Rules: docs/guides/managing-tasks.md#dead-letters-retrying-failed-tasks.
+ * Rules: docs/guides/managing-tasks.md#why-a-task-may-not-run-again.
  */
 
 import type { TaskId } from '../../../model/ids.ts';
@@ -16,7 +16,6 @@ import { getUndoState, hasUndoBegun } from '../../../model/steps/undo.ts';
 import type { Task } from '../../../model/task.ts';
 import { hasRule } from '../../../model/versions.ts';
 import { findTaskOrRemains, type Reader } from '../../queries/workflows/workflows.ts';
-import { adviseAfterRollback } from '../tasks/retry-checks.ts';
 import { findForcedDescendant } from './forced-descendants.ts';
 import {
   findRetryObstacle,
@@ -111,9 +110,9 @@ function hasDiscardedWork(parent: Task, workflow: Task): boolean {
 }
 
 /** The reason for refusing a child, followed by advice. `ancestorId` may be kept secret. */
-export function describeGivenUp(childId: TaskId, ancestorId: TaskId | null): string {
+export function describeGivenUp(ancestorId: TaskId | null, advice: string): string {
   const ancestor = ancestorId === null ? 'one of its ancestors' : `its ancestor ${ancestorId}`;
-  return `${ancestor} no longer waits for it, and may have undone or replaced its work. ${adviseAfterRollback(childId)}`;
+  return `${ancestor} no longer waits for it, and may have undone or replaced its work. ${advice}`;
 }
 
 /** Whether the parent waits for these children now, or would wait after a plain retry. */

@@ -1,6 +1,7 @@
 /*
  * Decides whether a finished task may be retried (retry.ts). Each check returns a refusal or null,
- * and leaves the state unchanged.
+ * and leaves the state unchanged. The leader predicts most refusals, and lists all of them in
+ * manager/api/handlers/run-again/reasons.ts.
  *
  * In an ordered queue, a failed task can *halt* its group, so that the tasks behind it wait for its
  * retry. `graph.targets` has the tasks on which unfinished tasks depend. `findAwaited` collects all
@@ -76,79 +77,74 @@ export function checkRetry(
   choices: StepChoices,
 ): Outcome | null {
   return (
-    checkTaskItself(context, finished, choices) ??
+    checkRetriedKind(context, finished) ??
+    checkRecord(context, finished) ??
+    checkOpenChildren(context, finished) ??
+    checkForgottenUndo(context, finished, choices) ??
+    (onlyUndoes(finished, choices) ? null : checkWork(context, finished, choices)) ??
     checkRetrySpace(context.state, finished, choices.fresh) ??
     checkLinks(context, finished, cost, choices)
   );
 }
 
-/**
- * The refusals that follow from the task's own past, such as an undoing or a missed deadline. They
- * do not depend on which tasks are retried before this task, so a dry run can predict them.
- */
-export function checkTaskItself(
-  context: Reader,
-  finished: Task,
-  choices: StepChoices,
-): TaskRefusal | null {
-  const { fresh, abortedSteps } = choices;
-  const { state } = context;
-  const { id } = finished;
-  const wrongKind = checkRetriedKind(finished);
-  if (wrongKind !== null) return wrongKind;
-  const unfinishedDelete = findUnfinishedDelete(context, finished);
-  if (unfinishedDelete !== null) return rejected(id, unfinishedDelete);
+/** The refusals that do not stand in the way of an undoing. */
+const checkWork = (reader: Reader, task: Task, choices: StepChoices): TaskRefusal | null =>
+  (choices.isForUndo ? null : checkArchive(reader, task)) ??
+  (choices.fresh ? null : checkReplay(reader, task)) ??
+  checkDeadline(reader, task) ??
+  (choices.abortedSteps ? null : checkAbortedSteps(reader, task, choices));
 
-  const error = finished.status.result?.errors.at(-1);
-  if (error?.name === RECORD_LOST.name && error.code === RECORD_LOST.code)
-    return rejected(id, `after disk damage, ${error.message}: submit a new task`);
-  if (listOpenChildren(state, finished).some(({ status }) => status.cancelRequested))
-    return rejected(id, 'its children are still being cancelled: wait for their end');
+export function checkRecord(reader: Reader, task: Task): TaskRefusal | null {
+  const unfinishedDelete = findUnfinishedDelete(reader, task);
+  if (unfinishedDelete !== null) return rejected(task.id, unfinishedDelete);
 
-  if (fresh && getUndoState(finished) === 'outstanding') {
-    const command = shell`quorate ${hasUndoBegun(finished) ? 'retry' : 'cancel'} ${id}`;
-    return rejected(
-      id,
-      `it would forget the steps that must still be undone. First run: ${command}`,
-    );
-  }
-  if (onlyUndoes(finished, choices)) return null;
-
-  if (!choices.isForUndo && lacksArchive(context, finished))
-    return rejected(id, 'the files that were sent with it are no longer kept: submit it again');
-
-  // Unless the retry is `fresh`, the stored steps are replayed, and may lead to the same end again.
-  const obstacle = fresh
-    ? null
-    : (findRetryObstacle(context, finished) ?? findForcedDescendant(context, finished));
-  if (obstacle !== null) return rejected(id, obstacle);
-
-  const deadline = findMissedDeadline(state, finished);
-  if (deadline !== null) return { code: 'deadlineExceeded', taskId: id, deadline };
-
-  const missingChoice = fresh || abortedSteps ? null : findMissingChoice(context, finished);
-  return missingChoice === null ? null : rejected(id, missingChoice);
+  const error = task.status.result?.errors.at(-1);
+  if (error?.name !== RECORD_LOST.name || error.code !== RECORD_LOST.code) return null;
+  return rejected(task.id, `after disk damage, ${error.message}: submit a new task`);
 }
 
-/** The deadline that would end this finished task at once if it were retried, or null. */
-export function findMissedDeadline(state: ClusterState, finished: Task): Deadline | null {
+export const checkOpenChildren = ({ state }: Reader, task: Task): TaskRefusal | null =>
+  listOpenChildren(state, task).some(({ status }) => status.cancelRequested)
+    ? rejected(task.id, 'its children are still being cancelled: wait for their end')
+    : null;
+
+export function checkForgottenUndo(_: Reader, task: Task, { fresh }: StepChoices) {
+  if (!fresh || getUndoState(task) !== 'outstanding') return null;
+  const command = shell`quorate ${hasUndoBegun(task) ? 'retry' : 'cancel'} ${task.id}`;
+  const reason = `it would forget the steps that must still be undone. First run: ${command}`;
+  return rejected(task.id, reason);
+}
+
+export function checkReplay(reader: Reader, task: Task): TaskRefusal | null {
+  const obstacle = findRetryObstacle(reader, task) ?? findForcedDescendant(reader, task);
+  return obstacle === null ? null : rejected(task.id, obstacle);
+}
+
+export function checkAbortedSteps(reader: Reader, task: Task, { fresh }: StepChoices) {
+  const missingChoice = fresh ? null : findMissingChoice(reader, task);
+  return missingChoice === null ? null : rejected(task.id, missingChoice);
+}
+
+export function checkDeadline({ state }: Reader, finished: Task): TaskRefusal | null {
   const retried = withStatus(withCorrection(state, finished), {
     state: 'pending',
     finishedAt: null,
     result: null,
   });
-  return isOverdue(retried, state.nowMs) ? (nextDeadline(retried)?.deadline as Deadline) : null;
+  if (!isOverdue(retried, state.nowMs)) return null;
+  const deadline = nextDeadline(retried)?.deadline as Deadline;
+  return { code: 'deadlineExceeded', taskId: finished.id, deadline };
 }
 
-function lacksArchive(context: Reader, task: Task): boolean {
+export function checkArchive(reader: Reader, task: Task): TaskRefusal | null {
   const sha256 = getArchiveSha256(task);
-  if (sha256 === null) return false;
-  const owner = listLineage(context, task).at(-1) as TaskSpec;
-  return context.state.archives.get(owner.id)?.payload.sha256 !== sha256;
+  if (sha256 === null) return null;
+  const owner = listLineage(reader, task).at(-1) as TaskSpec;
+  if (reader.state.archives.get(owner.id)?.payload.sha256 === sha256) return null;
+  return rejected(task.id, 'the files that were sent with it are no longer kept: submit it again');
 }
 
-/** The tasks that the cluster creates for services and volumes cannot be retried. */
-function checkRetriedKind({ id, options: { kind, serviceId } }: Task): TaskRefusal | null {
+export function checkRetriedKind(_: Reader, { id, options: { kind, serviceId } }: Task) {
   if (kind === 'instance')
     return rejected(id, `it was an instance of service ${serviceId}, which replaces it`);
   if (kind === 'backup')

@@ -42,6 +42,7 @@ import { recheckJoins } from '../workflows/unique-keys.ts';
 import { requeue } from './create.ts';
 import { reopen } from './reopen.ts';
 import {
+  adviseAfterRollback,
   checkKey,
   checkOverlap,
   checkRetry,
@@ -103,7 +104,7 @@ export function retryTask(context: ApplyContext, command: CommandOf<'retry'>): O
   // The leader has checked this too, but a parent may have given up on its child since then.
   const toCheck = unlessGivenUp && findWorkflowToCheck(task, fresh === true);
   if (toCheck && findAncestorThatGaveUp(context, toCheck) !== null)
-    return rejected(id, describeGivenUp(id, null));
+    return rejected(id, describeGivenUp(null, adviseAfterRollback(id)));
 
   const rejection = reopenOnRequest(context, task, { dependents, fresh, abortedSteps });
   if (rejection !== null) return rejection;

@@ -58,12 +58,16 @@ export function findRollbackId(reader: Reader, task: Task, command: Retry): Task
   return rollback.id;
 }
 
-export function rejectAfterRollback({ taskId, scope }: Retry, rollbackId: TaskId): Rejection {
+export function rejectAfterRollback(
+  { taskId, scope }: Retry,
+  rollbackId: TaskId,
+  advice = adviseAfterRollback(taskId),
+): Rejection {
   // A limited token may not be allowed to see the other tasks.
   const name = scope === undefined ? rollbackId : 'a rollback or cleanup';
   return rejected(
     taskId,
-    `${name} has run after the failure, and may have undone work that a retry does not repeat. Unless that work still exists, or is not needed, submit all the tasks again. ${adviseAfterRollback(taskId)}`,
+    `${name} has run after the failure, and may have undone work that a retry does not repeat. Unless that work still exists, or is not needed, submit all the tasks again. ${advice}`,
   );
 }
 

@@ -192,6 +192,10 @@ const Confirmation = ({
   </div>
 );
 
+/** Most refusals begin with their task, which the list shows as a link. */
+const withoutSubject = (id: string, detail: string): string =>
+  detail.startsWith(`task ${id} `) ? detail.slice(`task ${id} `.length) : detail;
+
 export const Rejections = ({
   label,
   rejected,
@@ -200,7 +204,7 @@ export const Rejections = ({
   <ul aria-label={label}>
     {rejected.map(({ id, detail }) => (
       <li key={id}>
-        <TaskLink id={id} /> {withoutRetryAdvice(detail)}
+        <TaskLink id={id} /> {withoutRetryAdvice(withoutSubject(id, detail))}
       </li>
     ))}
     {rejectedCount > rejected.length && <li>And {count(rejectedCount - rejected.length)} more.</li>}

@@ -3,7 +3,6 @@
  * from an existing task, and `toRequest` turns the form into a request. Common options have their
  * own fields, and the user edits all other options as JSON in the field `more`.
  */
-import { HIDDEN } from '../../../model/access/credentials.ts';
 import type { Run } from '../../../model/task.ts';
 import { copyOptions, copyRunOptions } from '../../../model/tasks/copy.ts';
 import { formatExactDuration } from '../../../model/text/durations.ts';
@@ -74,7 +73,8 @@ export function toDraft(task: TaskView): {
     };
   }
 
-  const { command = [], ...runOptions } = copyRunOptions(run);
+  // The leader gives the copy its files.
+  const { command = [], archiveSha256: _, ...runOptions } = copyRunOptions(run);
   draft.command = formatWords(run.type === 'exec' ? run.argv : (command as string[]));
   draft.image = run.type === 'container' ? run.image : '';
   draft.more = stringifyJson({ run: runOptions, ...more }, 2);
@@ -123,7 +123,7 @@ function toRun({ type, name, input, image, command }: Draft, originalRun: Run | 
 }
 
 interface MoreOptions {
-  readonly run?: { readonly env?: object };
+  readonly run?: object;
   readonly unique?: object;
 }
 
@@ -132,11 +132,6 @@ function parseMoreOptions(text: string): MoreOptions {
   const isObject = typeof more === 'object' && more !== null && !Array.isArray(more);
   if (!isObject)
     throw invalid(['more'], 'write a JSON object, such as {"labels": {"team": "web"}}');
-
-  for (const [name, value] of Object.entries(more.run?.env ?? {})) {
-    if (value === HIDDEN)
-      throw invalid(['run', 'env', name], 'your token cannot read this value: enter or remove it');
-  }
   return more;
 }
 

@@ -3,13 +3,14 @@ import type { TaskView } from '../../../protocol/schemas/tasks.ts';
 import { ApiError } from '../../api.ts';
 import { useQuery } from '../../hooks.ts';
 import { acceptRejectedRepeat, write } from '../../write.ts';
+import { RETRY } from './actions.ts';
 import { runOf } from './facts.ts';
 
 const POLL_MS = 10_000;
 
-/** Deleting a task whose undoing is outstanding would hide that a refund is owed. */
-const mayBeReplaced = ({ state, undo }: TaskView): boolean =>
-  (state === 'failed' || state === 'cancelled') && undo !== 'outstanding';
+/** A delete would hide that a refund is owed, or leave a workflow or parent without its member. */
+const mayBeReplaced = ({ state, undo, workflowId }: TaskView): boolean =>
+  (state === 'failed' || state === 'cancelled') && undo !== 'outstanding' && !workflowId;
 
 /** Says what "Edit and run again" would do twice, and offers to delete a task that has failed. */
 export function OriginalNotice({
@@ -32,7 +33,9 @@ export function OriginalNotice({
         <p role="note" class="task-notice">
           This task has finished {pluralize(steps, 'step')}. The new task starts from the beginning,
           so effects such as a payment will happen again.
-          {mayBeReplaced(task) && ' Retry continues after the finished steps instead.'}
+          {RETRY.appliesTo(task) &&
+            task.undo !== 'outstanding' &&
+            ' Retry continues after the finished steps instead.'}
         </p>
       )}
       {mayBeReplaced(task) && (

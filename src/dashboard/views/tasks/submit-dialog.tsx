@@ -7,6 +7,7 @@ import { formatFieldProblem } from '../../../protocol/errors.ts';
 import type { TaskRequest } from '../../../protocol/schemas/task-requests.ts';
 import type { TaskView } from '../../../protocol/schemas/tasks.ts';
 import { type ApiError, invalid } from '../../api.ts';
+import { ConfirmButton } from '../../components/action-button.tsx';
 import { TaskLink } from '../../components/common.tsx';
 import {
   Choice,
@@ -19,6 +20,7 @@ import {
 import { useAction } from '../../hooks.ts';
 import { type Caller, canRunPrograms } from '../../rights.ts';
 import { linkTo, navigate } from '../../router.ts';
+import { withoutRetryAdvice } from '../../text.ts';
 import { UnknownOutcome, write } from '../../write.ts';
 import { type Draft, EMPTY_DRAFT, toDraft, toRequest } from './draft.ts';
 import { deleteOriginal, OriginalNotice } from './original.tsx';
@@ -57,13 +59,16 @@ const END_OF_FORM = 'endOfForm';
 /** Returns the field at which to show an error, and the text. */
 function locateError({ code, message, problem }: ApiError): [field: string, text: string] {
   if (problem === null || problem.path.length === 0)
-    return [FIELD_BY_CODE[code] ?? END_OF_FORM, message];
+    return [FIELD_BY_CODE[code] ?? END_OF_FORM, withoutRetryAdvice(message)];
+
+  const path = problem.path[0] === 'edit' ? problem.path.slice(1) : problem.path;
+  if (path.length === 0) return [END_OF_FORM, 'Upgrade all managers before you edit a task.'];
 
   // For example, the path `run.image` belongs to the field `image`.
-  const [first, second] = problem.path;
+  const [first, second] = path;
   const name = String(first === 'run' ? second : first).replace('argv', 'command');
   const hasField = Object.hasOwn(EMPTY_DRAFT, name) && name !== 'type';
-  return hasField ? [name, problem.reason] : ['more', formatFieldProblem(problem)];
+  return hasField ? [name, problem.reason] : ['more', formatFieldProblem({ ...problem, path })];
 }
 
 /** Throws an ApiError for the field at fault if the token does not cover the handler or queue. */
@@ -78,7 +83,8 @@ function checkScope({ scope }: Caller, { run, queue = defaultQueue(run) }: TaskR
 function useSubmission(
   caller: Caller,
   createRequest: () => TaskRequest,
-  replaced: TaskView | null,
+  original: TaskView | undefined,
+  deletesOriginal: boolean,
 ) {
   // Every try from this form has the same id, so that it never creates two tasks.
   const [ownId] = useState(() => createUuid());
@@ -91,16 +97,19 @@ function useSubmission(
   useEffect(() => () => controller.abort(), []);
   useFocusOnInvalid(dialog, error);
 
-  const send = async (): Promise<void> => {
+  const send = async (choice: { afterRollback?: true }): Promise<void> => {
     const body = { id: ownId, ...createRequest() };
     checkScope(caller, body);
 
     const showTask = async (id: string): Promise<void> => {
-      if (replaced !== null) await deleteOriginal(replaced);
+      if (original && deletesOriginal) await deleteOriginal(original);
       if (!controller.signal.aborted) navigate(linkTo(['tasks', id]));
     };
     try {
-      const { id, existing } = await write('submitTask', { body }, controller.signal);
+      const copy = original && { params: { id: original.id }, body: { edit: body, ...choice } };
+      const { id, existing } = await (copy
+        ? write('rerunTask', copy, controller.signal)
+        : write('submitTask', { body }, controller.signal));
       if (existing && id !== ownId) setExistingId(id);
       else await showTask(id);
     } catch (error) {
@@ -112,10 +121,10 @@ function useSubmission(
     }
   };
 
-  const submit = (): void => {
+  const submit = (choice = {}): void => {
     if (isBusy) return;
     setExistingId(null);
-    run(send);
+    run(() => send(choice));
   };
 
   return { dialog, ownId, existingId, isBusy, error, submit };
@@ -132,7 +141,8 @@ function SubmitDialog({ caller, task, preset, onClose }: Props & { readonly onCl
   const { dialog, ownId, existingId, isBusy, error, submit } = useSubmission(
     caller,
     () => toRequest(draft, originalRun),
-    deletesOriginal ? (task ?? null) : null,
+    task,
+    deletesOriginal,
   );
 
   const [errorField, errorText] = error === null ? [] : locateError(error);
@@ -154,7 +164,7 @@ function SubmitDialog({ caller, task, preset, onClose }: Props & { readonly onCl
 
   return (
     <Dialog element={dialog} title={task ? 'Run again' : 'Submit a task'} onClose={onClose}>
-      <Form act={submit}>
+      <Form act={() => submit()}>
         {task !== undefined && <p class="quiet">{describeCopy(task)}</p>}
         {task !== undefined && (
           <OriginalNotice task={task} deletes={deletesOriginal} onChange={setDeletesOriginal} />
@@ -197,6 +207,12 @@ function SubmitDialog({ caller, task, preset, onClose }: Props & { readonly onCl
           )}
           <div class="buttons">
             <CloseButton>Close</CloseButton>
+            {error?.code === 'retryRejected' && (
+              <ConfirmButton
+                text="Submit despite the rollback"
+                act={() => submit({ afterRollback: true })}
+              />
+            )}
             <button type="submit" class="first" aria-disabled={isBusy}>
               {isBusy ? 'Submitting…' : 'Submit'}
             </button>
@@ -214,7 +230,7 @@ function describeCopy({ workflowId, dependsOn, unique }: TaskView): string {
     'This submits a new task with the same options, but without their start time and deadlines.';
   if (isInGraph)
     text +=
-      ' The new task runs on its own: it gets no results, index or parameters from a workflow, and no task waits for it.';
+      ' The new task runs on its own: it gets no results from other tasks, and no task waits for it. Only a program or container keeps its index and parameters.';
   if (unique?.ttl)
     text += ' The unique key is left out, because its ttl could refuse the new task.';
   return text;

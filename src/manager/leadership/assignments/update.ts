@@ -73,9 +73,11 @@ function withJob(given: Assignment, spec: FullTask, { state, lookup }: Reader): 
   if (spec.own.links === null) return withSecrets(assignment, spec, state);
 
   const dependencyTraces = getDependencyTraces({ state, lookup }, spec);
+  // An array or workflow cannot finish before its tasks do, so it is still in `tasks`.
+  const getParent = ({ own }: Task) => own.links?.parent && state.tasks.get(own.links.parent);
   return {
     // Parameters are filled in first: they can be part of the image name, which selects the login.
-    ...withResults(withSecrets(withParents(assignment, spec, state), spec, state), spec, state),
+    ...withResults(withSecrets(withParents(assignment, spec, getParent), spec, state), spec, state),
     ...(dependencyTraces && { dependencyTraces }),
   };
 }
@@ -184,15 +186,15 @@ function addSubmit(
   });
 }
 
-/**
- * Adds what a task inherits from its array and its workflow. These parents cannot finish before the
- * task does, so they are still in `tasks`.
- */
-function withParents(assignment: Assignment, spec: TaskSpec, { tasks }: ClusterState): Assignment {
-  const getParent = ({ own }: TaskSpec) => own.links?.parent && tasks.get(own.links.parent);
+/** Adds what a task inherits from its array and its workflow. */
+export function withParents(
+  assignment: Assignment,
+  spec: Task,
+  getParent: (task: Task) => Task | null | undefined,
+): Assignment {
   const arrayIndex = getArrayIndex(spec);
   // The member of a workflow is the task itself, or the array of which the task is an element.
-  const member = arrayIndex === null ? spec : (getParent(spec) as TaskSpec);
+  const member = arrayIndex === null ? spec : (getParent(spec) as Task);
   const workflow = getParent(member);
   const { array, inputs, matrix } = workflowOf(member) ?? {};
 

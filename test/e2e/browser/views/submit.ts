@@ -1,4 +1,5 @@
 /** The form that submits a task, or runs one again. */
+import { gzipSync } from 'node:zlib';
 import type { Locator, Page } from 'playwright-core';
 import { REQUEST_ROWS } from '../../../../src/model/options/task.ts';
 import type { TaskView } from '../../../../src/protocol/schemas/tasks.ts';
@@ -90,6 +91,18 @@ async function checkHandler(t: Test, demo: Demo, page: Page): Promise<void> {
 
   await openCopy(page, demo.address, tasks[0]?.id as string);
   t.equal(await field(page, 'Input').inputValue(), `{\n  "cents": ${BIG}\n}`);
+
+  await fill(page, { Priority: '5000' });
+  t.match(
+    await findError(page, 'Priority'),
+    /1000/,
+    'the errors of a copy are at their fields too',
+  );
+  await fill(page, { Priority: '8' });
+  await page.route('**/rerun', loseResponse, { times: 1 });
+  t.equal((await submit(page, demo)).priority, 8);
+  await page.getByRole('heading', { level: 1, name: `chargeInvoice cents: ${BIG}` }).waitFor();
+  t.equal((await demo.client.listTasks({ queue: QUEUE })).length, 2, 'one copy is made');
 }
 
 async function checkCommands(t: Test, demo: Demo, page: Page): Promise<void> {
@@ -106,6 +119,17 @@ async function checkCommands(t: Test, demo: Demo, page: Page): Promise<void> {
   await openCopy(page, demo.address, program.id);
   const copy = await submit(page, demo);
   t.strictSame([copy.run, copy.delay], [program.run, 0], 'a copy has the same words, and no delay');
+
+  const archive = gzipSync(Buffer.alloc(1024)).toString('base64');
+  const run = { type: 'exec', argv: ['./old.sh'] } as const;
+  const sender = await demo.client.submit({ ...own, run, archive, delay: '3d' });
+  await openCopy(page, demo.address, sender.id);
+  await fill(page, { Command: './new.sh' });
+  t.strictSame(
+    (await submit(page, demo)).run,
+    { ...((await demo.client.getTask(sender.id)).run as object), argv: ['./new.sh'] },
+    'a copy keeps the sent files',
+  );
 
   await openForm(page, demo.address);
   await page.getByLabel('It runs').selectOption('a container');
@@ -213,5 +237,5 @@ async function checkTokens(t: Test, demo: Demo): Promise<void> {
 
   await openCopy(scoped, address, 'secretive');
   await button(scoped, 'Submit').click();
-  await scoped.getByText('run.env.KEY: your token cannot read this value').waitFor();
+  await scoped.getByText('only its submitter and admins may read').waitFor();
 }

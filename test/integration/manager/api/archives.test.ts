@@ -105,10 +105,6 @@ t.test('an array stores its archive once, and serves it after a failover', async
   await t.rejects(download('sweep:1', epoch), { code: 'taskNotFound' }, 'a finished attempt');
   t.equal(getState().archives.unfinishedBytes, 0);
 
-  const rerun = call('rerunTask', { params: { id: 'sweep:0' }, body: {} });
-  await t.rejects(rerun, {
-    message: /the files that you sent: quorate submit --max-attempts 1 --array 0-0 --send \. --/,
-  });
   await call('retryTask', { params: { id: 'sweep:1' }, body: {} });
   t.ok((await download('sweep:1')) === archive);
   t.equal(getState().archives.finishedBytes, 0, 'the bound cannot drop it now');
@@ -206,6 +202,20 @@ t.test('missed runs get their copies in separate commands', async (t) => {
   await sim.until(() => sim.leading !== null && getState().tasks.size >= 3, 'three runs');
   const revisions = [...getState().tasks.values()].map(({ submitted }) => submitted.revision);
   t.equal(new Set(revisions).size, revisions.length);
+});
+
+t.test('the copy of an element, and an edited copy, keep the files', async (t) => {
+  const { call, addWorker, submit, finish, download } = await open();
+  await addWorker('new', [RELEASE_MARK]);
+  const archive = createArchive();
+  await submit('sweep', { archive, array: { from: 0, to: 0 } });
+  await finish('sweep:0');
+
+  const edit = { run: { ...run, argv: ['./other.sh'] } };
+  for (const body of [{ id: 'copy' }, { id: 'edited', edit }]) {
+    await call('rerunTask', { params: { id: 'sweep:0' }, body });
+    t.ok((await download(body.id)) === archive, body.id);
+  }
 });
 
 t.test('only the submitter and admins see the hash, or can rerun the task', async (t) => {

@@ -1,15 +1,16 @@
 /** `rerunTask` submits a copy of a finished task. */
 
+import { findTask } from '../../../../src/cluster/queries/views.ts';
 import { withContext } from '../../../../src/manager/leadership/assignments/update.ts';
 import { taskId } from '../../../../src/model/ids.ts';
 import { REQUEST_ROWS } from '../../../../src/model/options/task.ts';
 import { mayRunAgain } from '../../../../src/model/tasks/attempts.ts';
 import { must } from '../../../../src/model/util/invariant.ts';
+import type { TaskRequest } from '../../../../src/protocol/schemas/task-requests.ts';
 import type { TaskView } from '../../../../src/protocol/schemas/tasks.ts';
 import type { Assignment } from '../../../../src/protocol/schemas/workers.ts';
 import t from '../../../support/exact-tap.ts';
 import { handler, program } from '../../../support/manager/two-teams.ts';
-import { containing } from '../../../support/pattern.ts';
 import { callerOf, ServiceCluster } from '../../../support/services/service-cluster.ts';
 
 const WORK = handler('work');
@@ -184,7 +185,7 @@ t.test('only a finished job that stands alone can be rerun', async (t) => {
   await t.rejects(rerun('w:a'), { code: 'invalidRequest', message: /member of the workflow w/ });
 
   const { instances } = await cluster.deploy('api', {});
-  await t.rejects(rerun(instances[0]?.id as string), { message: /belongs to a service/ });
+  await t.rejects(rerun(instances[0]?.id as string), { message: /an instance of service api/ });
 });
 
 t.test('the run of a schedule is copied, unless it needs its schedule', async (t) => {
@@ -250,19 +251,102 @@ t.test('a copy does not reveal the env of another token', async (t) => {
   }
 });
 
-t.test('the rerun of an element names the command that submits it again', async (t) => {
-  const { submit, succeed, rerun } = await open();
-  const run = { ...program('simulate', '--fast'), env: { MODE: 'a b' } };
-  await submit('sweep', { run, array: { inputs: ['x=1', "it's"] }, priority: 5 });
-  await submit('sizes', { array: { inputs: [{ px: 64 }] }, queue: 'photos' });
-  for (const id of ['sweep:0', 'sweep:1', 'sizes:0']) await succeed(id);
-
-  const commands = {
-    'sweep:1': `priority: quorate submit --array 1-1 --env 'MODE=a b' --env 'QUORATE_ARRAY_INPUT=it'\\''s' -- simulate --fast`,
-    'sizes:0': `element: quorate submit --queue photos --array 0-0 --handler work --input '{"px":64}'`,
+t.test('the copy of an element gets what the element got', async (t) => {
+  const { cluster, submit, succeed, rerun, get } = await open();
+  const run = { ...program('simulate', '--fast'), env: { MODE: 'a b' }, collect: ['out'] };
+  const inputs = ['x=1', `it's \${size} ${'long '.repeat(5000)}`, 'x=3'];
+  await submit('sweep', { run, array: { inputs }, priority: 5 });
+  await submit('shards', { run: program('test'), array: { from: 3, to: 6 } });
+  const grid = {
+    id: 'grid',
+    run: program('train', '${size}', '${region}', '$${size}'),
+    array: { matrix: { size: ['s', 'm'] } },
   };
-  for (const [id, command] of Object.entries(commands))
-    await t.rejects(rerun(id), { code: 'invalidRequest', message: containing(command) });
+  const body = { id: 'w', parameters: { region: 'eu' }, tasks: [grid] };
+  await cluster.call('submitWorkflow', { body });
+  for (const id of ['sweep:0', 'sweep:1', 'sweep:2', 'shards:3', 'w:grid:0', 'w:grid:1'])
+    await succeed(id);
+  await cluster.restartManager();
+
+  const copyRun = async (id: string) => (await get((await rerun(id)).id)).run;
+  const place = (index: string, size: string) => ({
+    QUORATE_ARRAY_INDEX: index,
+    QUORATE_ARRAY_SIZE: size,
+  });
+  t.strictSame(await copyRun('sweep:1'), {
+    ...((await get('sweep:1')).run as object),
+    env: { MODE: 'a b', QUORATE_ARRAY_INPUT: inputs[1], ...place('1', '3') },
+  });
+  t.match(await copyRun('shards:3'), { env: place('3', '4') });
+  t.match(await copyRun('w:grid:1'), {
+    argv: ['train', 'm', 'eu', '${size}'],
+    env: { size: 'm', region: 'eu', QUORATE_WORKFLOW_MEMBER: 'grid', ...place('1', '2') },
+  });
+
+  t.match(await rerun('sweep:0', 'copy'), { existing: false });
+  t.match(await rerun('sweep:0', 'copy'), { existing: true });
+  t.match(await get('copy'), { priority: 5, workflowId: undefined });
+});
+
+t.test('an element is not copied if it is a handler, has dependencies or has failed', async (t) => {
+  const { submit, succeed, cancel, rerun } = await open();
+  const array = { from: 0, to: 0 };
+  await submit('sizes', { array });
+  await submit('sums', { run: program('sum'), array, dependsOn: ['sizes'] });
+  await submit('stopped', { run: program('sum'), array });
+  for (const id of ['sizes:0', 'sums:0']) await succeed(id);
+  await cancel('stopped');
+
+  await t.rejects(rerun('sizes:0'), { code: 'invalidRequest', message: /a handler would lose/ });
+  await t.rejects(rerun('sums:0'), { code: 'invalidRequest', message: /has dependencies/ });
+  await t.rejects(rerun('stopped:0'), { message: /quorate retry stopped:0$/ });
+});
+
+t.test('an element is not copied once its array, which has its line, is gone', async (t) => {
+  const { cluster, submit, succeed, rerun } = await open();
+  await submit('sweep', { run: program('sum'), array: { inputs: ['a'] } });
+  await succeed('sweep:0');
+
+  const seqs = [
+    must(
+      findTask(cluster.state, taskId('sweep'), cluster.sim.leader.replica.finished),
+      'it is kept',
+    ).status.finishedSeq,
+  ];
+  const purge = { type: 'purge', upTo: 0, seqs, retryWindowMs: 0 } as const;
+  await cluster.sim.wait(cluster.sim.leader.replica.propose([purge], 0));
+  await t.rejects(rerun('sweep:0'), { message: /array sweep, which is no longer kept/ });
+});
+
+t.test('an edited copy has the request of its caller, and no dependencies', async (t) => {
+  const { cluster, submit, succeed, get } = await open();
+  const edit = (id: string, edit: TaskRequest) =>
+    cluster.call('rerunTask', { ...named(id), body: { edit } });
+  await submit('first');
+  await submit('once', { dependsOn: ['first'], priority: 5, maxAttempts: 1 });
+
+  const request = { id: 'copy', run: { ...WORK, input: 2 }, maxAttempts: 1, maxLostAttempts: 10 };
+  t.match(await edit('once', request), { id: 'copy', existing: false });
+  t.match(await edit('once', request), { id: 'copy', existing: true });
+  await t.rejects(edit('once', { ...request, priority: 1 }), { code: 'taskConflict' });
+  t.match(await get('copy'), { run: { input: 2 }, priority: 0, dependsOn: undefined });
+  t.notOk(mayRunAgain(must(cluster.state.tasks.get(taskId('copy')), 'the copy is unfinished')));
+
+  await submit('sweep', { run: program('old'), array: { inputs: ['a', 'b'] } });
+  await succeed('sweep:1');
+  t.match((await get((await edit('sweep:1', { run: program('new') })).id)).run, {
+    argv: ['new'],
+    env: { QUORATE_ARRAY_INPUT: 'b', QUORATE_ARRAY_INDEX: '1' },
+  });
+});
+
+t.test("the element of an application's schedule needs that schedule too", async (t) => {
+  const { cluster, succeed, rerun } = await open();
+  const report = { every: '1d', task: { run: program('report'), array: { from: 1, to: 1 } } };
+  await cluster.call('apply', { body: { name: 'shop', schedules: { report } } });
+  const { id } = await cluster.call('triggerSchedule', { ...named('shop.report'), body: {} });
+  await succeed(`${id}:1`);
+  await t.rejects(rerun(`${id}:1`), { message: /schedules run shop.report$/ });
 });
 
 t.test(
@@ -305,7 +389,7 @@ t.test('a scheduled program and its copy get the due time', async (t) => {
   t.same(getVariables(cluster, 'copy'), { QUORATE_SCHEDULED_AT: due });
 });
 
-t.test('the command that repeats an element of a scheduled array keeps the due time', async (t) => {
+t.test('the copy of an element of a scheduled array keeps the due time', async (t) => {
   const { cluster, succeed, rerun } = await open();
   const at = Math.ceil(cluster.state.nowMs / 1000) * 1000 + 2000;
   const task = { run: program('report'), array: { from: 1, to: 1 } };
@@ -314,9 +398,8 @@ t.test('the command that repeats an element of a scheduled array keeps the due t
 
   const due = new Date(at).toISOString().replace('.000', '');
   await succeed(`s:${due}:1`);
-  await t.rejects(rerun(`s:${due}:1`, 'copy'), {
-    message: new RegExp(`--header '?quorate-scheduled-at=${due}`),
-  });
+  await rerun(`s:${due}:1`, 'copy');
+  t.match(getVariables(cluster, 'copy'), { QUORATE_SCHEDULED_AT: due, QUORATE_ARRAY_INDEX: '1' });
 });
 
 t.test('a program that is retried without its dependency cannot read any results', async (t) => {

@@ -20,7 +20,8 @@ import { getCause } from '../../../../model/workflow.ts';
 import { QuorateError } from '../../../../protocol/errors.ts';
 import type { Planner, Refusal, Target } from '../bulk/change.ts';
 import { requireRoom, type Search, type Selection } from '../bulk/selection.ts';
-import { type Candidate, RetryCheck, type RetryOptions } from './check.ts';
+import { RunAgainCheck } from './check.ts';
+import type { Candidate, RetryOptions } from './facts.ts';
 import {
   findAwaitingParent,
   hasFailedBecauseOf,
@@ -63,7 +64,7 @@ export const planRetry = (requested: RetryOptions): Planner =>
     const { replica, start } = selection;
     const found = new Map<TaskId, Found>();
     const follow = createFollower(selection);
-    const check = new RetryCheck(replica, selection.caller, { areNamed: false });
+    const check = new RunAgainCheck(replica, selection.caller, 'filter');
 
     const add = (task: Task, options: RetryOptions): void => {
       const { id, queuedSeq, submitted } = task;
@@ -137,7 +138,7 @@ type Causes = Map<TaskId, 'own' | 'enclosing'>;
 async function* findCauses(
   selection: Selection,
   found: ReadonlyMap<TaskId, Found>,
-  check: RetryCheck,
+  check: RunAgainCheck,
   addParent: (task: Task) => void,
 ): Search<Causes> {
   const causes: Causes = new Map();
@@ -158,7 +159,7 @@ async function* findCauses(
 
 async function* findLeftOut(
   sorted: readonly Found[],
-  check: RetryCheck,
+  check: RunAgainCheck,
 ): Search<Map<TaskId, Refusal>> {
   const leftOut = new Map<TaskId, Refusal>();
   let workflows = 0;
@@ -177,7 +178,7 @@ async function* findLeftOut(
 function* listTargets(
   selection: Selection,
   sorted: readonly Found[],
-  check: RetryCheck,
+  check: RunAgainCheck,
 ): Generator<Target, void> {
   // If a task of an ordered group is rejected because the queue or the state is full, the later
   // tasks of that group are rejected too, so that they do not overtake it.

@@ -21,7 +21,8 @@ import { proposeOne, requireSuccess } from '../propose.ts';
 import { requireTask } from '../read-consistency.ts';
 import { findRecordedCall, identifyCall } from '../repeated-calls.ts';
 import { readTaskView } from '../tasks/view.ts';
-import { RetryCheck, type RetryOptions } from './check.ts';
+import { RunAgainCheck } from './check.ts';
+import type { RetryOptions } from './facts.ts';
 import { type Dependents, listOrRetryDependents } from './retry-dependents.ts';
 
 /** A retry whose command has been accepted, or whose task had succeeded already. */
@@ -146,9 +147,9 @@ async function prepareCheck(
   ids: readonly string[],
   options: RetryOptions,
   caller: Caller | null,
-): Promise<RetryCheck> {
+): Promise<RunAgainCheck> {
   await replica.read();
-  const check = new RetryCheck(replica, caller, { areNamed: true });
+  const check = new RunAgainCheck(replica, caller, 'id');
   for (const id of ids) {
     const task = findTask(replica.state, taskId(id), replica.finished);
     if (task !== null) check.add(task, options);
@@ -160,7 +161,7 @@ async function prepareCheck(
 /** Throws QuorateError taskNotFound. */
 function predict(
   replica: Replica,
-  check: RetryCheck,
+  check: RunAgainCheck,
   id: string,
   options: RetryOptions,
   caller: Caller | null,
@@ -174,7 +175,7 @@ function predict(
 /** Proposes the command before its first pause. Throws QuorateError for a refusal. */
 async function beginRetry(
   replica: Replica,
-  check: RetryCheck,
+  check: RunAgainCheck,
   id: string,
   options: RetryOptions,
   context: CallContext,

@@ -21,7 +21,8 @@ import type { Caller } from '../../../shared/roles.ts';
 import type { Refusal } from '../bulk/change.ts';
 import { withCaller } from '../propose.ts';
 import { describeRejection } from '../rejections.ts';
-import { RetryCheck, type RetryOptions } from './check.ts';
+import { RunAgainCheck } from './check.ts';
+import type { RetryOptions } from './facts.ts';
 import {
   findAwaitingParent,
   hasFailedBecauseOf,
@@ -154,7 +155,7 @@ async function retryBatch(
     if (rejected.length < MAX_REPORTED_REJECTIONS) rejected.push({ id, code, detail: message });
   };
 
-  const check = new RetryCheck(replica, caller, { areNamed: false });
+  const check = new RunAgainCheck(replica, caller, 'dependent');
   const candidates = tasks.map((task) => check.add(task, choices));
   await check.searchAll();
 

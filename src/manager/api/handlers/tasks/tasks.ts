@@ -82,7 +82,7 @@ function submitHandlers({ replica, config, clock, random }: HandlersOptions) {
       return shouldOfferZstd(replica.state, body) ? { results, acceptsZstd: true } : { results };
     },
 
-    rerunTask: ({ params, body }, { caller }) => rerunTask(submitDeps, params.id, body.id, caller),
+    rerunTask: ({ params, body }, { caller }) => rerunTask(submitDeps, params.id, body, caller),
   });
 }
 

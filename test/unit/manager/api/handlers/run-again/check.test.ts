@@ -1,5 +1,6 @@
 /** Every way to retry refuses to ship a refunded order, or to save an old price over a new one. */
 
+import { formatMemberState } from '../../../../../../src/cli/lib/workflows/progress.ts';
 import { ANONYMOUS } from '../../../../../../src/manager/shared/roles.ts';
 import { taskId } from '../../../../../../src/model/ids.ts';
 import { children, type Entry, job } from '../../../../../support/cluster/story.ts';
@@ -297,3 +298,50 @@ for (const way of ['id', 'filter'])
     await sim.until(() => getStatus('index').state === 'pending', 'the retry of the index');
     t.pass();
   });
+
+for (const refundState of ['succeeded', 'failed'] as const)
+  t.test(`a refund that has ${refundState} does not vanish in the retry`, async (t) => {
+    const { call, report, retry } = await open();
+    const dependsOn = [{ id: 'ship', on: 'ranAndFailed' }];
+    const tasks = [
+      { id: 'ship', run },
+      { id: 'refund', run, dependsOn },
+      { id: 'refunds', run, dependsOn, array: { from: 0, to: 0 } },
+      { id: 'mail', run, dependsOn: ['ship'] },
+      { id: 'apology', run, dependsOn: [{ id: 'mail', on: 'ranAndFailed' }] },
+    ];
+    const params = { id: 'order' };
+    await call('submitWorkflow', { body: { ...params, tasks } });
+    await report('order:ship', 'failed');
+    for (const id of ['order:refund', 'order:refunds:0']) await report(id, refundState);
+    await retry('order', { afterRollback: true });
+    for (const id of ['order:ship', 'order:mail']) await report(id, 'succeeded');
+
+    const members = (await call('listWorkflowTasks', { params, query: {} })).tasks;
+    t.same(Object.fromEntries(members.map((task) => [task.id, formatMemberState(task)])), {
+      'order:ship': 'succeeded',
+      'order:refund': `skipped (${refundState === 'failed' ? 'ran' : refundState} before the retry)`,
+      'order:refunds': 'skipped (ran before the retry)',
+      'order:mail': 'succeeded',
+      'order:apology': 'skipped',
+    });
+    const { stages } = await call('getWorkflowGraph', { params, query: {} });
+    t.same(
+      stages.filter((stage) => stage.beforeRetry).map(({ id }) => id),
+      ['order:refund', 'order:refunds'],
+    );
+  });
+
+t.test('the copy of a task that is still to be undone asks about the refund too', async (t) => {
+  const { call, submit, submitRefund, append, report } = await open();
+  await submit('ship');
+  await append('ship', { kind: 'undoable', name: 'reserve' });
+  await report('ship', 'failed');
+  await report('ship', 'failed');
+  await submitRefund('ship');
+  await report('refund', 'succeeded');
+
+  t.match(await call('getTask', { params: { id: 'ship' }, query: {} }), { undo: 'outstanding' });
+  const edited = call('rerunTask', { params: { id: 'ship' }, body: { edit: { run } } });
+  await t.rejects(edited, { code: 'retryRejected', message: /refund has run/ });
+});

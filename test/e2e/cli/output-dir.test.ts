@@ -248,7 +248,11 @@ print(C().save_files("red", "red-py", allow_failed=True))`;
 });
 
 t.test('what a node has is missing while it is down, and for good once it is lost', async (t) => {
-  const argv = ['sh', '-c', 'head -c 5000 /dev/zero > zeros'];
+  const argv = [
+    'sh',
+    '-c',
+    'head -c 5000 /dev/zero > zeros; echo $QUORATE_ARRAY_INDEX of $QUORATE_ARRAY_SIZE',
+  ];
   await client.submit({
     id: 'sweep',
     run: { type: 'exec', argv, collect: ['zeros'] },
@@ -265,6 +269,18 @@ t.test('what a node has is missing while it is down, and for good once it is los
   t.match(await wait('red'), { code: 3, stderr: /lacks the files of red: node w1/ });
   t.same(list('red/.failed/0'), ['stderr', 'stdout', 'task.json']);
 
+  await waitFor('the delete of the node', () =>
+    client.nodes.delete('w1').then(
+      () => true,
+      () => null,
+    ),
+  );
+  for (const id of ['sweep', 'long'])
+    t.match(await wait(id), {
+      code: 74,
+      stderr: /is gone, because the cluster no longer has node w1/,
+    });
+
   const findArchive = (id: string) =>
     resolve(dataDir, ...globSync(`**/collected/*-${id}.tar`, { cwd: dataDir }));
   rmSync(findArchive('sweep:2'));
@@ -275,12 +291,15 @@ t.test('what a node has is missing while it is down, and for good once it is los
 
   t.match(await wait('sweep'), {
     code: 74,
-    stderr: /quorate rerun sweep:2.*sweep:2, sweep:3, sweep:4/,
+    stderr: /quorate rerun sweep:2.*quorate wait COPY --output-dir.*sweep:2, sweep:3, sweep:4/,
   });
   t.same(list('sweep'), ['.quorate-output', '1']);
-  t.match(await cluster.cli('rerun', 'sweep:2'), { stderr: /--array 2-2 --collect zeros -- sh/ });
   t.match(await wait('red'), { code: 3 });
   t.same([read('red/.failed/0/stdout'), read('red/.failed/0/files/report')], ['log\n', 'red\n']);
+  t.match(await cluster.cli('rerun', 'sweep:2', '--id', 'copy'), { stdout: 'copy\n' });
+  t.match(await wait('copy'), { code: 0 });
+  t.equal(readFileSync(join(folder, 'copy/0/stdout'), 'utf8'), '2 of 4\n');
+  t.same(list('copy/0/files'), ['zeros']);
   t.match(await wait('long'), { code: 0 });
   t.ok(existsSync(join(folder, 'long/0/stdout')));
 });

@@ -239,8 +239,8 @@ export class OutputSaver {
   }
 
   /** See `reportOutput`. */
-  report(jobId: string, asLog: boolean): number {
+  report(jobId: string, asLog: boolean): Promise<number> {
     reportMissingFiles(this.#fileErrors);
-    return reportOutput(this.#folder, [...this.#entries.values()], jobId, asLog);
+    return reportOutput(this.#client, this.#folder, [...this.#entries.values()], jobId, asLog);
   }
 }

@@ -81,7 +81,7 @@ export class JobFollower {
         ? await this.#followWorkflow(client, saver, signal)
         : await this.#followTask(client, type, saver, signal);
 
-    const codeOfFolder = saver?.report(jobId, this.#flags.asLog === true) ?? EXIT.ok;
+    const codeOfFolder = (await saver?.report(jobId, this.#flags.asLog === true)) ?? EXIT.ok;
     return exitCode === EXIT.ok ? codeOfFolder : exitCode;
   }
 

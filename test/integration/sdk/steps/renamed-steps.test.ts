@@ -96,6 +96,25 @@ for (const [before, after, effects] of CHANGES)
     else t.same([outcome, log.join(' ')], ['done', effects]);
   });
 
+for (const added of [false, true])
+  t.test(`a deploy interrupts the step after a removed step (added: ${added})`, async (t) => {
+    const { cluster, log, effect, submit, outcomeAfter } = await start(t);
+    let isDeployed = false;
+    await submit(async (_, { step }) => {
+      await step('charge', effect('charge'));
+      if (!isDeployed) await step('audit', effect('audit'));
+      await step('ship', () => cluster.sleep('1m'), { added: isDeployed && added });
+      await step('mail', effect('mail'));
+      return 'done';
+    });
+    await cluster.advance('1s');
+
+    isDeployed = true;
+    await cluster.loseWorker();
+    t.equal(await outcomeAfter('10m'), added ? 'done' : 'pending');
+    t.same(log, ['charge', 'audit', ...(added ? ['mail'] : [])]);
+  });
+
 t.test('a name with the time does not charge twice', async (t) => {
   const { cluster, log, effect, submit, outcomeAfter } = await start(t);
   await submit(async (_, { step, sleep }) => {

@@ -81,9 +81,10 @@ export interface StepOptions<Value = unknown> {
    * that the task has begun so far will be undone. A cancel or a deadline does not abort the step's
    * `signal`. If the step fails or has not begun, the task is undone as usual.
    *
-   * The step runs alone. It waits for the task's other steps, and does not start if the handler has
+   * The step waits for the task's other steps, and does not start if the handler has
    * thrown by then, or has returned after the failure of any step. It cannot see a step that is
    * still queued behind a limiter. Beside running children, it fails the task with `invalidStep`.
+   * Once it has begun, it holds back only children and the steps that have an `undo` or this option.
    *
    * A step that fails may still have had its effect. So if other steps have an `undo`, this step
    * needs one too. That `undo` runs first, and can throw to prevent the others, or can be empty. It

@@ -52,8 +52,13 @@ export class AddedSteps {
     const isAlreadyDelayed = openCalls.some((call) => call.delaysCancel);
     if (isAlreadyDelayed) return true;
 
-    const lastUnreachedIndex = this.#findLastUnreached(cancelIndex);
-    const addedSteps = openCalls.filter((call) => this.#isAdded(call, lastUnreachedIndex));
+    // An open irreversible step holds the steps with an `undo`, so later work may have passed them.
+    const starts = openCalls.flatMap(({ name }) => this.#replay.irreversibleStarts.get(name) ?? []);
+    const last = this.#findLastUnreached(cancelIndex);
+    const beforeSolo = this.#findLastUnreached(Math.min(cancelIndex, ...starts));
+    const addedSteps = openCalls.filter((call) =>
+      this.#isAdded(call, call.undo ? beforeSolo : last),
+    );
     if (addedSteps.length === 0) return false;
 
     this.#rounds += 1;
@@ -94,10 +99,8 @@ export class AddedSteps {
     return precedesUnreachedWork && !hasOutcome;
   }
 
-  /**
-   * The index of the last work that was done before the cancel, and that this run has not called.
-   */
-  #findLastUnreached(cancelIndex: number): number {
+  /** The index of the last work that was done by `endIndex`, and that this run has not called. */
+  #findLastUnreached(endIndex: number): number {
     const { calls, restartIndex } = this.#replay;
     let lastIndex = NO_INDEX;
     for (const { kind, name, outcome } of calls.values()) {
@@ -105,7 +108,7 @@ export class AddedSteps {
       if (!isFinishedWork || this.#calledNames.has(name)) continue;
 
       // A handler that has restarted from a checkpoint skips the earlier work on purpose.
-      const shouldBeReached = outcome.index >= restartIndex && outcome.index <= cancelIndex;
+      const shouldBeReached = outcome.index >= restartIndex && outcome.index <= endIndex;
       if (shouldBeReached) lastIndex = Math.max(lastIndex, outcome.index);
     }
     return lastIndex;

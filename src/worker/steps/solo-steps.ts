@@ -9,7 +9,8 @@
  *   clearing   An earlier solo has failed, and may have had its effect, so its `undo` runs now.
  *   started    The solo has an `irreversible` entry, and keeps its turn through backoffs and replays.
  *
- * In the last two stages, the steps and children that the handler calls wait for the solo. Sleeps
+ * In the last two stages, the steps and children that the handler calls wait for the solo. A started
+ * solo lets the steps pass that have nothing to undo, such as an alarm about a late parcel. Sleeps
  * and signals have no effects, so they neither wait nor are waited for. Children can run for days,
  * and undo themselves, so a solo is refused while they run.
  *
@@ -17,7 +18,7 @@
  * caught failure of an unimportant mail, until the handler returns without awaiting the solo. So after
  * any failure of a step, a solo that has had to wait is *in doubt*, and a return drops it too.
  *
- * - At most one failed solo has an open `undo`, and every step is wholly before or after each solo.
+ * - At most one failed solo has an open `undo`, and no step with an `undo` overlaps with a solo.
  * - Tasks that began before cluster version 12 have no solos (model/steps/task-rules.ts).
  */
 import type { Timer } from '../../shared/clock.ts';
@@ -64,7 +65,7 @@ export class Solos {
   readonly #waiting = new Set<Call>();
   /** The solos that will never start, because the handler has ended while they were waiting. */
   readonly #dropped = new Set<Call>();
-  /** The only step that may run: a solo that has started, or the `undo` that clears the way. */
+  /** The step that has the turn: a solo that has started, or the `undo` that clears the way. */
   #current: Call | null = null;
   #clearingTimer: Timer | null = null;
   /** The calls of `runChildren` that wait for a solo, with the functions that start the children. */
@@ -96,8 +97,11 @@ export class Solos {
   /** Whether a step that is due must not run now. */
   holds(call: Call): boolean {
     // A solo that has started may itself wait for the cancel that this step delays.
-    if (call.delaysCancel) return false;
-    return this.#current === null ? this.#waiting.has(call) : call !== this.#current;
+    if (call.delaysCancel || call === this.#current) return false;
+    if (this.#current === null) return this.#waiting.has(call);
+
+    const isClearing = !this.#current.runsAlone;
+    return isClearing || call.undo !== undefined || call.runsAlone === true;
   }
 
   isDropped(call: Call): boolean {
@@ -182,7 +186,9 @@ export class Solos {
 
   #reportStall(): void {
     const { open, bodies, answers, writer } = this.#run;
-    const running = bodies.firstRunning;
+    const running = bodies.running
+      .values()
+      .find((call) => !this.#current || call === this.#current);
     const held = open.values().find((call) => call.kind === 'step' && this.holds(call));
     if (running === undefined || held === undefined || this.#stalledAt === answers.seen) return;
     this.#stalledAt = answers.seen;

@@ -35,7 +35,7 @@ import {
 import { CancelWatch } from './cancel-watch.ts';
 import type { NewEntry } from './history.ts';
 import type { SharedRun } from './phase.ts';
-import { HAS_PARTS, IS_PARALLEL, type Replay } from './replay.ts';
+import { HAS_PARTS, IS_PARALLEL, type Replay, toKey } from './replay.ts';
 import { checkStored, encodeStepValue } from './requests.ts';
 import { describeFailedTry } from './retries.ts';
 import type { StreamWriter } from './stream-writer.ts';
@@ -62,6 +62,7 @@ type Step = NonNullable<Call['step']>;
 export class Bodies {
   /** The steps whose body is due. */
   readonly due = new Set<Call>();
+  readonly running = new Set<Call>();
   /**
    * Whether every body that has begun also has an outcome. This is `unknown` until a body has begun
    * in this run, because a body of an earlier attempt may lack its outcome.
@@ -75,7 +76,6 @@ export class Bodies {
   readonly #run: Run;
   /** The at-most-once steps whose start this run has noted, and whose body has not begun. */
   readonly #starting = new Set<Call>();
-  readonly #running = new Set<Call>();
   /**
    * The `beginsAt` of the last `begin` entry that this run has appended, or -1 before the first.
    */
@@ -108,11 +108,7 @@ export class Bodies {
   }
 
   get isRunning(): boolean {
-    return this.#running.size > 0;
-  }
-
-  get firstRunning(): Call | undefined {
-    return this.#running.values().next().value;
+    return this.running.size > 0;
   }
 
   /** Whether the run was stopped or aborted. */
@@ -177,7 +173,7 @@ export class Bodies {
   listTimedOut(): string[] {
     // If earlier steps have used a part of the timeout, a running step is not to blame and keeps
     // its try. But a step with a single try must never be repeated.
-    return [...this.#running]
+    return [...this.running]
       .filter(({ step }) => !this.#hasFinishedStep || step?.policy.maxAttempts === 1)
       .map(({ name }) => name);
   }
@@ -227,9 +223,14 @@ export class Bodies {
     this.#run.writer.note({ type: 'openAtCancel', index, steps });
   }
 
-  /** The `begin` entry of another step also covers an irreversible step that is still waiting. */
-  #hadTurnBefore({ name, runsAlone }: Call, index: number): boolean {
-    return !runsAlone || (this.#replay.irreversibleStarts.get(name) ?? index) < index;
+  /** Another step's `begin` entry also covers a held step, so only its own entry shows its turn. */
+  #hadTurnBefore({ name, runsAlone, undo, seen }: Call, index: number): boolean {
+    const { irreversibleStarts, undoable, calls } = this.#replay;
+    if (runsAlone) return (irreversibleStarts.get(name) ?? index) < index;
+
+    const wasOpen = (solo: string) => (calls.get(toKey(solo))?.outcome?.index ?? seen) >= seen;
+    const wasHeld = undo !== undefined && irreversibleStarts.keys().some(wasOpen);
+    return !wasHeld || this.#replay.isKept(name) || (undoable.get(name)?.index ?? index) < index;
   }
 
   /** For the end of a run: notes which at-most-once steps have not started after all. */
@@ -314,7 +315,7 @@ export class Bodies {
 
     const hasNewTimeout = this.backoffs.onTry(call);
     if (hasNewTimeout) this.#hasFinishedStep = false;
-    this.#running.add(call);
+    this.running.add(call);
     this.#run.onTry(call);
     cancelWatch.onBodyStart(scope);
     if (this.outcomes === 'unknown') this.outcomes = 'complete';
@@ -356,7 +357,7 @@ export class Bodies {
       // Callbacks that outlive the body keep its scope, but no longer count as inside the step.
       scope.owner = null;
       cancelWatch.onBodyEnd(scope);
-      this.#running.delete(call);
+      this.running.delete(call);
       this.#run.onChange();
     }
   }

@@ -6,6 +6,7 @@
  */
 
 import pLimit from 'p-limit';
+import type { TaskId } from '../../../src/model/ids.ts';
 import type { HandlerContext, StartedChild } from '../../../src/protocol/handlers.ts';
 import type { TaskView } from '../../../src/protocol/schemas/tasks.ts';
 import { NonRetryableError } from '../../../src/worker/executors/errors.ts';
@@ -33,9 +34,18 @@ interface Plan {
  *   throw if the parcel has left.
  * - cards: An irreversible charge that often fails after its effect, and a second card in a `catch`.
  * - branch: A step without an effect, which leads to a charge.
+ * - late: A slow shipment. While it is under way, a sleep leads to an alarm and to a charge.
  */
 type StepType =
-  'step' | 'limited' | 'caught' | 'nonCancellable' | 'irreversible' | 'ship' | 'cards' | 'branch';
+  | 'step'
+  | 'limited'
+  | 'caught'
+  | 'nonCancellable'
+  | 'irreversible'
+  | 'ship'
+  | 'cards'
+  | 'branch'
+  | 'late';
 
 type Part =
   | { readonly type: StepType | 'sleep'; readonly ms: number }
@@ -58,6 +68,7 @@ function drawPlan(random: SimRandom, depth: number): Plan {
       ship: 2,
       cards: 1,
       branch: 2,
+      late: 2,
       sleep: 2,
       children: depth,
     };
@@ -74,14 +85,23 @@ function drawPlan(random: SimRandom, depth: number): Plan {
   return { stages, bugAt: random.between(0, stages.length), catchesCancel: random.chance(0.2) };
 }
 
+interface Request {
+  readonly irreversible: boolean;
+}
+
 /** What one task has done to the outside world. A step is named `STAGE.PART`. */
 class Account {
   readonly effects = new Set<string>();
   readonly undone = new Set<string>();
   /** The steps whose value the handler has received. */
   readonly received = new Set<string>();
-  /** The steps and undos that are running. */
-  readonly running = new Set<object>();
+  /** The steps and undos that are running, except for alarms. */
+  readonly running = new Set<Request>();
+  readonly alarms = new Set<Request>();
+  /** The steps that have had a try. */
+  readonly tried = new Set<string>();
+  /** The task's `retriedAt` when an irreversible step last ended after a cancel, or null. */
+  cancelledRetry: number | null = null;
   /** The children that an `undo` of `runChildren` has got, and those among them that had a value. */
   readonly reversedChildren = new Set<string>();
   readonly succeededChildren = new Set<string>();
@@ -100,6 +120,10 @@ class Account {
   release = '';
   /** Whether that release has a final error, after which it runs the undos that it has reached. */
   maySkipUndos = false;
+
+  get isShipping(): boolean {
+    return this.running.values().some(({ irreversible }) => irreversible);
+  }
 
   onShipped(name: string): void {
     this.#effectsAtShipping.set(name, [...this.effects]);
@@ -120,6 +144,8 @@ class Ledger {
   readonly violations: string[] = [];
   readonly accounts = new Map<string, Account>();
   readonly effects = new EffectChecker();
+  /** How many alarms went out while their task was shipping. */
+  timelyAlarms = 0;
 
   of(taskId: string): Account {
     const account = this.accounts.get(taskId) ?? new Account();
@@ -146,7 +172,8 @@ class Ledger {
     const account = this.of(taskId);
     // A first card is also refunded before the second is charged.
     account.isUndoing ||= !name.endsWith(FIRST_CARD);
-    this.expect(account.running.size === 0, taskId, `${name} is undone beside other work`);
+    const isAlone = account.running.size + account.alarms.size === 0;
+    this.expect(isAlone, taskId, `${name} is undone beside other work`);
     this.expect(!account.kept.has(name), taskId, `${name} is undone despite an irreversible step`);
 
     const isSkipped = (other: string) =>
@@ -232,14 +259,20 @@ class Shop {
   }
 
   /** A request that takes `ms`. It can fail before or after its effect, and ends with a crash. */
-  async #call(release: string, account: Account, ms: number, effect: () => void): Promise<void> {
-    const request = {};
-    account.running.add(request);
-    this.#getProcess(release).stops.push(() => account.running.delete(request));
+  async #call(
+    release: string,
+    running: Set<Request>,
+    ms: number,
+    effect: () => void,
+    irreversible = false,
+  ): Promise<void> {
+    const request = { irreversible };
+    running.add(request);
+    this.#getProcess(release).stops.push(() => running.delete(request));
 
     const takesEffect = async (): Promise<void> => {
       await this.fleet.sleep(Math.ceil(ms / 2));
-      if (!account.running.has(request)) await new Promise(() => {});
+      if (!running.has(request)) await new Promise(() => {});
       if (this.isDown) throw new Error('the shop is down');
       if (this.isRepaired) return;
       if (this.#random.chance(0.04)) throw new Error('503');
@@ -250,7 +283,7 @@ class Shop {
       effect();
       await takesEffect();
     } finally {
-      account.running.delete(request);
+      running.delete(request);
     }
   }
 
@@ -266,7 +299,9 @@ class Shop {
         hasNoSteps,
       });
       if (hasNoSteps) {
-        await this.#call(release, account, 1500, () => this.ledger.onEffect(taskId, 'request'));
+        await this.#call(release, account.running, 1500, () =>
+          this.ledger.onEffect(taskId, 'request'),
+        );
         context.signal.throwIfAborted();
         return taskId;
       }
@@ -302,11 +337,7 @@ class Shop {
     const { release, name, context } = place;
     if (part.type === 'children') return this.#runChildren(place, part.plans);
 
-    const { effects } = this.ledger;
-    const charge: Deed = {
-      make: () => effects.onCharge(context.taskId, name),
-      reverse: () => effects.onRefund(context.taskId, name),
-    };
+    const charge = this.#toCharge(context.taskId, name);
     const run = () => this.#runStep(place, part.ms, charge);
 
     switch (part.type) {
@@ -326,11 +357,44 @@ class Shop {
         return this.#runStep(place, part.ms, { ...charge, irreversible: true });
       case 'ship':
         return this.#ship(place, part.ms);
+      case 'late':
+        return Promise.all([
+          this.#ship(place, 3000),
+          context
+            .sleep(`${name}.late`, part.ms)
+            .then(() =>
+              Promise.all([
+                this.#sendAlarm(place),
+                this.#runStep(
+                  { ...place, name: `${name}.fee` },
+                  part.ms,
+                  this.#toCharge(context.taskId, `${name}.fee`),
+                ),
+              ]),
+            ),
+        ]);
       case 'cards':
         return this.#pay(place, part.ms, FIRST_CARD).catch(() =>
           this.#pay(place, part.ms, '.amex'),
         );
     }
+  }
+
+  #toCharge(taskId: string, name: string): Deed {
+    const { effects } = this.ledger;
+    return {
+      make: () => effects.onCharge(taskId, name),
+      reverse: () => effects.onRefund(taskId, name),
+    };
+  }
+
+  #sendAlarm({ release, name, context }: Place): Promise<void> {
+    const account = this.ledger.of(context.taskId);
+    return context.step(`${name}.alarm`, () =>
+      this.#call(release, account.alarms, 50, () => {
+        if (account.isShipping) this.ledger.timelyAlarms++;
+      }),
+    );
   }
 
   #ship(place: Place, ms: number): Promise<void> {
@@ -369,13 +433,24 @@ class Shop {
     const { ledger } = this;
     const account = ledger.of(taskId);
     const { irreversible = false } = deed;
+    const getStatus = () =>
+      this.fleet.cluster.sim.leading?.replica.state.tasks.get(taskId as TaskId)?.status;
 
     const body = async () => {
-      const isAlone = account.running.size === 0;
-      ledger.expect(isAlone || !irreversible, taskId, `${name} begins beside other work`);
-      await this.#call(release, account, ms, () => {
+      const mayBegin = irreversible ? account.running.size === 0 : !account.isShipping;
+      ledger.expect(mayBegin, taskId, `${name} begins beside other work`);
+      const isCancelled = account.cancelledRetry === getStatus()?.retriedAt;
+      const isHeldFee = name.endsWith('.fee') && !account.tried.has(name);
+      ledger.expect(!isCancelled || !isHeldFee, taskId, `${name} begins after a cancel`);
+      account.tried.add(name);
+
+      const effect = () => {
         ledger.onEffect(taskId, name);
         deed.make();
+      };
+      await this.#call(release, account.running, ms, effect, irreversible).finally(() => {
+        const status = getStatus();
+        if (irreversible && status?.cancelRequested) account.cancelledRetry = status.retriedAt;
       });
       if (irreversible) {
         account.onShipped(name);
@@ -419,7 +494,7 @@ class Shop {
   async #undo({ release, name, context: { taskId } }: Place, reverse: () => void): Promise<void> {
     const account = this.ledger.of(taskId);
     this.ledger.onUndoBegun(taskId, name);
-    await this.#call(release, account, 100, () => {
+    await this.#call(release, account.running, 100, () => {
       reverse();
       account.undone.add(name);
     });
@@ -578,5 +653,9 @@ export async function playSagas(seed: number) {
   }
 
   await fleet.close();
-  return { violations: [...ledger.violations, ...ledger.effects.violations], endings };
+  return {
+    violations: [...ledger.violations, ...ledger.effects.violations],
+    endings,
+    timelyAlarms: ledger.timelyAlarms,
+  };
 }

@@ -9,7 +9,7 @@ import {
 import t, { type Test } from '../../../support/exact-tap.ts';
 import { containing } from '../../../support/pattern.ts';
 import { raise } from '../../../support/sdk/step-cluster.ts';
-import { refuse, startSaga } from './saga-cluster.ts';
+import { refuse, startOldSaga, startSaga } from './saga-cluster.ts';
 
 const IN_AN_HOUR = { backoff: { delay: '1h', jitter: 0 } };
 const failOnce = ({ attempt }: StepContext) => attempt > 1 || raise(new Error('503'))();
@@ -173,6 +173,177 @@ t.test('it keeps its turn after a lost worker', async (t) => {
 
   t.same(await stateAfter('1m'), ['succeeded', undefined]);
   t.same(log, ['ship', 'ship', 'mail']);
+});
+
+/** Ships, and after ten minutes sends an alarm, beside two steps that must wait for the shipment. */
+const shipWithAlarm =
+  ({ call, solo, log }: Story, ship: (context: StepContext) => unknown, alarm = () => {}) =>
+  async (_: unknown, context: HandlerContext) => {
+    const shipped = solo(context, 'ship', ship, IN_AN_HOUR);
+    await Promise.race([shipped, context.sleep('late', '10m')]);
+    await Promise.all([
+      shipped,
+      context.step('alarm', () => log.push('alarm') && alarm()),
+      call(context, 'voucher'),
+      solo(context, 'gift'),
+    ]);
+  };
+
+for (const waitsIn of ['body', 'backoff'])
+  t.test(`an alarm without an undo does not wait for it (in its ${waitsIn})`, async (t) => {
+    const story = await start(t);
+    const { log, submit, takes, stateAfter } = story;
+    await submit(shipWithAlarm(story, waitsIn === 'body' ? takes('1h') : failOnce));
+
+    await stateAfter('11m');
+    t.same(log.splice(0), ['ship', 'alarm']);
+    t.same(await stateAfter('1h'), ['succeeded', undefined]);
+    t.same(log, [...(waitsIn === 'body' ? [] : ['ship']), 'voucher', 'gift']);
+  });
+
+for (const loss of ['never', 'before the cancel', 'after the cancel'])
+  t.test(`a cancel rejects the held steps after an alarm (worker lost: ${loss})`, async (t) => {
+    const story = await start(t);
+    const { cluster, client, log, submit, takes, stateAfter } = story;
+    await submit(shipWithAlarm(story, takes('1h')));
+    await cluster.advance('20m');
+
+    if (loss === 'before the cancel') await cluster.loseWorker();
+    await client.cancel('main');
+    await cluster.advance('1m');
+    if (loss === 'after the cancel') await cluster.loseWorker();
+
+    t.same(await stateAfter('2h'), ['cancelled', undefined]);
+    t.same(log, ['ship', 'alarm', ...(loss === 'never' ? [] : ['ship'])]);
+  });
+
+for (const late of ['alarm', 'voucher'])
+  t.test(`a cancel rejects a held step although the replay is late for the ${late}`, async (t) => {
+    const { cluster, client, log, submit, call, solo, takes, stateAfter } = await start(t, {
+      handlerWait: 20,
+    });
+    const limit = pLimit(1);
+    const send = (name: string, run: () => Promise<unknown>) =>
+      name === late ? limit(run) : run();
+    await submit((_, context) =>
+      Promise.all([
+        solo(context, 'ship', takes('20s')),
+        context
+          .sleep('late', '1s')
+          .then(() =>
+            Promise.all([
+              send('alarm', () => context.step('alarm', () => log.push('alarm'))),
+              send('voucher', () => call(context, 'voucher')),
+            ]),
+          ),
+      ]),
+    );
+    await cluster.advance('5s');
+    void limit(() => cluster.sleep('10s'));
+    await cluster.loseWorker();
+    await client.cancel('main');
+
+    t.same(await stateAfter('2m'), ['cancelled', undefined]);
+    t.same(log, ['ship', 'alarm', 'ship']);
+  });
+
+t.test('a cancel rejects a held step that is just getting its turn', async (t) => {
+  const story = await start(t);
+  const { client, log, submit, takes, stateAfter } = story;
+  const main = shipWithAlarm(story, takes('1h'));
+  await submit((input, context) => {
+    const step = (name: string, ...rest: [never, never]) =>
+      context.step(name, ...rest).finally(() => name === 'ship' && void client.cancel('main'));
+    return main(input, { step, sleep: context.sleep } as HandlerContext);
+  });
+
+  t.equal((await stateAfter('2h'))[0], 'cancelled');
+  t.notOk(log.includes('voucher'));
+});
+
+t.test('under the old rules, a lost step beside it runs again after a cancel', async (t) => {
+  const { cluster, client, log, submit, undo, stateAfter } = await startOldSaga(t);
+  await submit((_, { step }) =>
+    Promise.all([
+      step('ship', () => cluster.sleep('1m'), { irreversible: true, undo: undo('ship') }),
+      step('mail', () => log.push('mail') && cluster.sleep('1h'), { undo: undo('mail') }),
+    ]),
+  );
+  await cluster.advance('5m');
+  await cluster.loseWorker();
+  await client.cancel('main');
+
+  t.same([(await stateAfter('2h'))[0], log], ['cancelled', ['mail', 'mail']]);
+});
+
+t.test('a held step that has begun, and was lost, runs again after a cancel', async (t) => {
+  const { cluster, client, log, submit, call, solo, takes, stateAfter } = await start(t);
+  await submit((_, context) =>
+    Promise.all([
+      solo(context, 'ship', takes('1m')),
+      context.sleep('pause', '1s').then(() => call(context, 'mail', takes('1h'))),
+    ]),
+  );
+  await cluster.advance('5m');
+  await cluster.loseWorker();
+  await client.cancel('main');
+
+  t.equal((await stateAfter('2h'))[0], 'cancelled');
+  t.same(log, ['ship', 'mail', 'mail', '-mail']);
+});
+
+t.test('a lost step runs again after a cancel, although a deploy has added its undo', async (t) => {
+  const { cluster, client, log, submit, solo, undo, takes, stateAfter } = await start(t);
+  let options: StepOptions = {};
+  await submit(async (_, context) => {
+    await solo(context, 'ship');
+    await context.step('mail', () => log.push('mail') && takes('1h')(), options);
+  });
+  await cluster.advance('5m');
+
+  options = { undo: undo('mail') };
+  await cluster.loseWorker();
+  await client.cancel('main');
+  t.equal((await stateAfter('2h'))[0], 'cancelled');
+  t.same(log, ['ship', 'mail', 'mail', '-mail']);
+});
+
+for (const hasLeft of [false, true])
+  t.test(`a failed alarm undoes the task, the shipment first (has left: ${hasLeft})`, async (t) => {
+    const { log, broken, submit, call, solo, stateAfter } = await start(t);
+    if (hasLeft) broken.add('ship');
+    await submit(async (_, context) => {
+      await call(context, 'charge');
+      await Promise.all([
+        solo(context, 'ship', failOnce, IN_AN_HOUR),
+        context.sleep('late', '10m').then(() => context.step('alarm', refuse)),
+      ]);
+    });
+
+    t.same(await stateAfter('11m'), ['failed', hasLeft ? 'outstanding' : 'done']);
+    t.same(log, ['charge', 'ship', ...(hasLeft ? [] : ['-ship', '-charge'])]);
+  });
+
+t.test('an alarm waits for the refund of a first card', async (t) => {
+  const { cluster, log, submit, solo, effect, stateAfter } = await start(t);
+  const undo = () => cluster.sleep('3s').then(effect('-visa'));
+  await submit((_, context) =>
+    Promise.all([
+      solo(context, 'visa', refuse, { undo }).catch(() => solo(context, 'amex')),
+      context.sleep('late', '2500ms').then(() => context.step('alarm', effect('alarm'))),
+    ]),
+  );
+
+  t.same(await stateAfter('1m'), ['succeeded', undefined]);
+  t.same(log, ['visa', '-visa', 'alarm', 'amex']);
+});
+
+t.test('a slow alarm during its backoff is not reported as a deadlock', async (t) => {
+  const story = await start(t);
+  await story.submit(shipWithAlarm(story, failOnce, story.takes('5m')));
+
+  t.same(await story.stateAfter('2h'), ['succeeded', undefined]);
+  t.equal(await readLog(story), '');
 });
 
 t.test('it does not hold up the undos if it has never ended', async (t) => {

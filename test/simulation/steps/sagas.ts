@@ -233,6 +233,7 @@ class Shop {
   /** While this is set, every call fails. */
   isDown = false;
   fleet!: Fleet;
+  onAlarm!: (taskId: string) => void;
   readonly #random: SimRandom;
   readonly #bug: 'TypeError' | 'NonRetryableError' | 'duplicateStep';
   /** The processes of each release. A crash replaces the object. */
@@ -392,7 +393,9 @@ class Shop {
     const account = this.ledger.of(context.taskId);
     return context.step(`${name}.alarm`, () =>
       this.#call(release, account.alarms, 50, () => {
-        if (account.isShipping) this.ledger.timelyAlarms++;
+        if (!account.isShipping) return;
+        this.ledger.timelyAlarms++;
+        this.onAlarm(context.taskId);
       }),
     );
   }
@@ -606,6 +609,11 @@ export async function playSagas(seed: number) {
   const fleet = await Fleet.open(Object.fromEntries(releases), { managers });
   shop.fleet = fleet;
   const operator = new Operator(shop, random.fork('operator'));
+  const reactions = random.fork('alarms');
+  shop.onAlarm = (id) => {
+    // The request may meet a failover.
+    if (reactions.chance(0.5)) operator.cancel(id).catch(() => {});
+  };
 
   const deployAt = random.between(0, ACTIONS - 1);
   for (let count = 0; count < ROOTS; count++) await operator.submit();

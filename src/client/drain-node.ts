@@ -4,14 +4,12 @@
  * which means that their code ignores the request to stop.
  */
 
-import { findSingleWriterMount } from '../model/service.ts';
-import type { TaskTemplate } from '../model/task.ts';
 import type { Duration } from '../model/text/durations.ts';
 import { shell } from '../model/text/shell.ts';
 import { QuorateError } from '../protocol/errors.ts';
 import type { NodeView } from '../protocol/schemas/nodes.ts';
-import type { ServiceView } from '../protocol/schemas/services.ts';
 import type { TaskView } from '../protocol/schemas/tasks.ts';
+import { describeBoundService } from '../protocol/text/nodes.ts';
 import { type Clock, sleep } from '../shared/clock.ts';
 
 export interface DrainOptions {
@@ -22,15 +20,14 @@ export interface DrainOptions {
   readonly deadline?: Duration | undefined;
   /** Resolves only when the node has no tasks. */
   readonly wait?: boolean | undefined;
-  /** With `wait`: called whenever the number of remaining tasks has changed. */
+  /** With `wait`: called whenever the number of remaining tasks or blocked services has changed. */
   readonly onProgress?: ((node: NodeView) => void) | undefined;
 }
 
 export interface DrainSource {
   readonly nodes: { get(id: string): Promise<NodeView> };
-  readonly services: { get(id: string): Promise<ServiceView> };
   listTasks(filter: {
-    kind: 'all' | 'instance';
+    kind: 'all';
     nodeId: string;
     state: 'assigned' | 'running';
   }): AsyncIterable<TaskView>;
@@ -49,19 +46,17 @@ export async function waitUntilDrained(
   { onProgress }: DrainOptions,
 ): Promise<NodeView> {
   let node = first;
-  let previousTasks = 0;
+  let previous: NodeView | null = null;
   while (node.tasks > 0) {
     // A node becomes `ready` again when somebody ends its drain.
     if (node.state === 'ready')
       throw new QuorateError('drainIncomplete', `node ${node.id} was undrained: drain it again`);
 
-    if (node.tasks !== previousTasks) {
-      onProgress?.(node);
-      const obstacle = await describeImmovableInstance(source, node);
-      if (obstacle !== null) throw new QuorateError('drainIncomplete', obstacle);
-    }
-    previousTasks = node.tasks;
+    const hasNewBlocks = node.blockedServices?.length !== previous?.blockedServices?.length;
+    if (node.tasks !== previous?.tasks || hasNewBlocks) onProgress?.(node);
+    previous = node;
 
+    throwIfServiceStays(node);
     const areAllStuck = node.stuckTasks === node.tasks;
     if (areAllStuck && !hasDeadline(node)) await throwIfTasksRemain(source, node);
 
@@ -71,33 +66,12 @@ export async function waitUntilDrained(
   return node;
 }
 
-/**
- * Finds an instance that will never leave the node, because it has data there and the drain has no
- * deadline. Returns a message for the user, or null if there is no such instance.
- */
-export async function describeImmovableInstance(
-  source: DrainSource,
-  node: NodeView,
-): Promise<string | null> {
-  if (hasDeadline(node)) return null;
-
-  const running = source.listTasks({ kind: 'instance', nodeId: node.id, state: 'running' });
-  for await (const task of running) {
-    // The data is either in a volume, or in a mounted directory that only one instance may write
-    // to.
-    const mount = findSingleWriterMount(task as Pick<TaskTemplate, 'run'>);
-    const [volume] = task.volumes;
-    if (mount === undefined && volume === undefined) continue;
-
-    const data = mount ? `writes to ${mount.source}` : `has volume ${volume?.name}`;
-    const { id: serviceId, mode, instances } = await source.services.get(task.serviceId as string);
-    const isStaying = instances.some(({ id, state }) => id === task.id && state !== 'stopping');
-    // A global service has an instance on each node, so a drain stops that instance without moving
-    // it.
-    if (mode !== 'global' && isStaying)
-      return `instance ${task.id} ${data}, and does not move from node ${node.id}: give the drain a deadline, or run ${shell`quorate services scale ${serviceId} 0`}`;
-  }
-  return null;
+/** Only a deadline stops an instance that has its data on the node. */
+function throwIfServiceStays(node: NodeView): void {
+  const staying = node.boundServices?.find(({ isRunning }) => isRunning);
+  if (staying === undefined || hasDeadline(node)) return;
+  const text = `service ${staying.id} ${describeBoundService(node, staying)}`;
+  throw new QuorateError('drainIncomplete', text);
 }
 
 /** Throws an error that names the stuck tasks. Returns if they have all ended in the meantime. */

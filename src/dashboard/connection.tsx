@@ -95,16 +95,22 @@ function describeTrouble({ connection, cluster }: Props): ComponentChildren {
       known no leader for {duration(leaderlessMs)}
       {silent.length > 0 && `, and does not hear from ${silent.join(', ')}`}. {old} Without a
       leader, no task starts, and nobody can log in. Start the managers that are down, and check
-      that they can reach each other. <OtherManagers cluster={cluster} />
+      that they can reach each other. <OtherManagers cluster={cluster} ownId={cluster?.serverId} />
       <Runbook code="noLeader" />
     </>
   );
 }
 
-function OtherManagers({ cluster }: Pick<Props, 'cluster'>) {
+/** Behind a proxy, the page's host does not tell which manager is answering, but `ownId` does. */
+function OtherManagers({
+  cluster,
+  ownId,
+}: Pick<Props, 'cluster'> & { ownId?: number | undefined }) {
   const others = cluster?.managers.filter(
-    ({ name, address }) =>
-      new URL(address).host !== location.host && !cluster.silentManagers?.includes(name),
+    ({ serverId, name, address }) =>
+      serverId !== ownId &&
+      new URL(address).host !== location.host &&
+      !cluster.silentManagers?.includes(name),
   );
   if (others === undefined || others.length === 0) return null;
 

@@ -134,5 +134,5 @@ export function useAction(done = () => {}) {
         ),
       );
   };
-  return { busy, error, run };
+  return { busy, error, run, clearError: () => setError(null) };
 }

@@ -62,6 +62,11 @@ function onClick(event: MouseEvent): void {
   navigate(pathname + search);
 }
 
+/** While `current` is set, it is called after Back or Forward, and may restore the address. */
+export const leaveGuard: { current: (() => void) | null } = { current: null };
+// This listener is the first, so `useLocation` sees only the restored address.
+addEventListener('popstate', ({ isTrusted }) => isTrusted && leaveGuard.current?.());
+
 export function useLocation(): PageLocation {
   const [route, setRoute] = useState(read);
   useEffect(() => {

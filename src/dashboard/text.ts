@@ -137,7 +137,8 @@ const MANAGER_TEXT: { readonly [action: string]: string } = {
   transferLeadership: 'was asked to become the leader',
 } satisfies Record<ManagerAction, string>;
 
-export function describeEvent({ type, action, actor, id }: AuditEvent): string {
+export function describeEvent({ type, action, actor, id, reason }: AuditEvent): string {
+  if (type === 'node.draining' && reason !== undefined) return `is still draining: ${reason}`;
   // A worker that is stopped in good order gives up its node itself.
   if (type === 'node.lost' && actor === formatWorkerActor(id)) return 'was stopped';
   return MANAGER_TEXT[action] ?? EVENT_TEXT[type] ?? type;

@@ -35,6 +35,26 @@ export interface Event {
    */
   readonly before: string | null;
   readonly after: string | null;
+  /** Never stored. Only `mergePostponements` sets it. */
+  readonly reason?: string;
+}
+
+export const isUndrain = (event: Event | undefined): boolean =>
+  event?.action === 'setDraining' && event.before === 'draining' && event.after === 'ready';
+
+const isPostponement = (undrain: Event | undefined, drain: Event | undefined): boolean =>
+  isUndrain(undrain) &&
+  drain?.after === 'draining' &&
+  (['revision', 'id', 'actor'] as const).every((field) => undrain?.[field] === drain[field]);
+
+/** A deadline is postponed by an undrain and a drain in one revision, which readers get as one event. */
+export function mergePostponements(events: readonly Event[]): readonly Event[] {
+  if (!events.some(isUndrain)) return events;
+  return events.flatMap((event, index) => {
+    if (isPostponement(event, events[index + 1])) return [];
+    if (!isPostponement(events[index - 1], event)) return event;
+    return { ...event, before: 'draining', reason: 'its deadline was postponed' };
+  });
 }
 
 /** A position in the event log, either at an event or between two events. */
@@ -64,11 +84,9 @@ export const TASK_STATE_CODES: Readonly<Record<TaskState, number>> = {
 };
 
 /** Such as `task.succeeded` or `token.removed`; `task.changed` if the state stayed the same. */
-export function getEventType({
-  kind,
-  before,
-  after,
-}: Pick<Event, 'kind' | 'before' | 'after'>): string {
-  if (before === after) return `${kind}.changed`;
+export function getEventType(event: Pick<Event, 'kind' | 'before' | 'after' | 'reason'>): string {
+  const { kind, before, after, reason } = event;
+  // A postponement is a `node.draining`, so that whoever follows the drains learns of it.
+  if (before === after && reason === undefined) return `${kind}.changed`;
   return `${kind}.${after ?? 'removed'}`;
 }

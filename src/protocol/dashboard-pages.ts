@@ -29,6 +29,13 @@ export const KEY_PARAMETER = 'login';
 /** The authorization header with which the page exchanges that key for a login. */
 export const keyHeader = (key: string): string => `Key ${key}`;
 
+/** Why `quorate dashboard` refuses a request. It takes no token, so the page offers no login. */
+export const PROXY_REFUSALS = {
+  noKey: 'open the address that the running quorate dashboard has printed, which contains a key',
+  badToken:
+    'the token that quorate dashboard uses is no longer valid: run quorate login with a valid token, and start quorate dashboard again',
+};
+
 /** Whether a person has opened this address in a browser, and it is not an address of the API. */
 export const asksForPage = (method: string, url: string, accept = ''): boolean =>
   method === 'GET' && accept.includes('text/html') && !/^\/v1\b/.test(url);

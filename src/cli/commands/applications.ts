@@ -4,7 +4,7 @@ import type { ApplicationView } from '../../client/resources/applications.ts';
 import { shell } from '../../model/text/shell.ts';
 import { QuorateError } from '../../protocol/errors.ts';
 import type { DeploymentView } from '../../protocol/schemas/deployments.ts';
-import { describeChanges, describeTarget } from '../../protocol/text/deployments.ts';
+import { describeChanges, describeTarget, listUndone } from '../../protocol/text/deployments.ts';
 import { EXIT, ExitError, formatError } from '../../terminal/exit.ts';
 import {
   formatTime,
@@ -131,10 +131,11 @@ function formatDeployments(deployments: readonly DeploymentView[]): string {
     column('OUTCOME', ({ state }) => state),
     column('CHANGES', (deployment) => sanitize(describeChanges(deployment)), { shrinks: true }),
   ]);
-  const causes = deployments.flatMap(({ number, failure }) =>
-    failure
+  const causes = deployments.flatMap((deployment) => {
+    const { number, failure } = deployment;
+    return failure
       ? sanitize(`deployment ${number} failed in ${failure.serviceId}: ${failure.reason}`)
-      : [],
-  );
+      : listUndone(deployment).map((text) => `deployment ${number} ${text}`);
+  });
   return causes.length === 0 ? table : [table, '', ...causes].join('\n');
 }

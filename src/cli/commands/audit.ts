@@ -75,7 +75,9 @@ const formatAuditTable = (events: readonly AuditEvent[]): string =>
     ),
     column('NODE', ({ node }) => node ?? '-'),
     column('BEFORE', ({ before }) => colorizeState(before ?? '-')),
-    column('AFTER', ({ after, command }) =>
-      command ? sanitize(command.join(' ')) : colorizeState(after ?? '-'),
+    column('AFTER', ({ after, command, reason }) =>
+      command
+        ? sanitize(command.join(' '))
+        : colorizeState(after ?? '-') + (reason ? `: ${sanitize(reason)}` : ''),
     ),
   ]);

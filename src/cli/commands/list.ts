@@ -1,6 +1,9 @@
 import { type Command, Option } from 'commander';
+import type { Client } from '../../client/client.ts';
 import type { TaskCounts, TaskView } from '../../protocol/schemas/tasks.ts';
+import { formatElementInput } from '../../protocol/text/members.ts';
 import { formatCount, printResult, printStderr } from '../../terminal/output.ts';
+import { sanitize } from '../../terminal/text.ts';
 import { clusterNowMs } from '../lib/cluster-clock.ts';
 import { type ClusterFlags, createListCommand, tryRead, withClient } from '../lib/command.ts';
 import { parseId, parseLimit } from '../lib/flags/parse.ts';
@@ -47,7 +50,8 @@ export const command = (): Command =>
           const task = await client.getTask(parseId(taskId, 'task'));
           const isMeasured = task.state === 'running' && flags.json !== true;
           const usage = isMeasured ? await tryRead(client.cluster.getUsage({ taskId })) : null;
-          const rows = usage?.tasks.flatMap(describeUsage);
+          const element = flags.json === true ? [] : await describeElement(client, task);
+          const rows = [...element, ...(usage?.tasks.flatMap(describeUsage) ?? [])];
           return printResult(flags, task, () => formatTaskDetail(task, clusterNowMs(), rows));
         }
 
@@ -69,4 +73,13 @@ export const command = (): Command =>
 function formatCounts({ total, counts }: TaskCounts): string {
   const rows = Object.entries({ ...counts, total });
   return formatFields(rows.map(([state, tasks]) => [state, formatCount(tasks)]));
+}
+
+/** Only the array stores the line and the matrix values of an element. */
+async function describeElement(client: Client, { workflowId, arrayIndex }: TaskView) {
+  if (workflowId === undefined || arrayIndex === undefined) return [];
+  const members = client.workflows.listTasks(workflowId, { fromIndex: arrayIndex });
+  const first = await tryRead(members[Symbol.asyncIterator]().next());
+  const input = first?.done === false ? formatElementInput(first.value) : '';
+  return input === '' ? [] : [['array input', sanitize(input)] satisfies [string, string]];
 }

@@ -1,14 +1,14 @@
 import { type Command, Option } from 'commander';
 import type { Client } from '../../client/client.ts';
-import { describeImmovableInstance, waitUntilDrained } from '../../client/drain-node.ts';
+import { waitUntilDrained } from '../../client/drain-node.ts';
 import { NODE_ORDERS, type NodeOrder } from '../../model/nodes/sort-order.ts';
 import { pluralize } from '../../model/text/counts.ts';
 import { shell } from '../../model/text/shell.ts';
 import type { NodeView } from '../../protocol/schemas/nodes.ts';
 import {
-  describeBoundService,
   describeOnlyCopies,
   hasKeptDeadline,
+  listHeldServices,
 } from '../../protocol/text/nodes.ts';
 import { systemClock } from '../../shared/clock.ts';
 import { EXIT, ExitError } from '../../terminal/exit.ts';
@@ -161,10 +161,13 @@ async function beginDrain(
   for (const name of await listVolumeNames(client, nodeId))
     printStderr(`volume ${name} stays on ${nodeId}: what needs it waits for the node`);
 
-  // With --wait, `awaitDrain` reports a task that would stay on the node forever.
-  const obstacle = flags.wait === true ? null : await describeImmovableInstance(client, node);
-  if (obstacle !== null) printStderr(obstacle);
+  // With --wait, `awaitDrain` reports what holds the drain up.
+  const drained = flags.wait === true ? null : await tryRead(client.nodes.get(nodeId));
+  for (const text of drained === null ? [] : describeHeldServices(drained)) printStderr(text);
 }
+
+const describeHeldServices = (node: NodeView): string[] =>
+  listHeldServices(node).map(([id, text]) => sanitize(`Service ${id} ${text}`));
 
 /** The deadline that holds may be that of an earlier drain. */
 function describeDeadline({ drainDeadline }: NodeView): string {
@@ -175,7 +178,10 @@ function describeDeadline({ drainDeadline }: NodeView): string {
 async function awaitDrain(client: Client, nodeId: string, flags: DrainFlags): Promise<void> {
   const draining = await client.nodes.get(nodeId);
   const drained = await waitUntilDrained(client, systemClock, draining, {
-    onProgress: ({ tasks }) => printStderr(`${nodeId}: ${pluralize(tasks, 'task')} left`),
+    onProgress(node) {
+      printStderr(`${nodeId}: ${pluralize(node.tasks, 'task')} left`);
+      if (node.blockedServices) for (const text of describeHeldServices(node)) printStderr(text);
+    },
   });
   printResult(flags, drained, `${nodeId} is empty`);
 }
@@ -191,8 +197,7 @@ function listDetails(node: NodeView): string[] {
   const parts: string[] = [];
   if (node.drainDeadline > 0)
     parts.push(`The drain will stop the remaining tasks at ${formatTime(node.drainDeadline)}.`);
-  for (const service of node.boundServices ?? [])
-    parts.push(sanitize(`Service ${service.id} ${describeBoundService(node, service)}`));
+  parts.push(...describeHeldServices(node));
   if (quarantine !== undefined)
     parts.push(
       `A quarantine keeps ${pluralize(quarantine.idleSlots, 'slot')} idle: task ${quarantine.taskId} may have crashed its worker, and must run alone until ${formatTime(quarantine.until)} at the latest.`,

@@ -7,6 +7,7 @@ import type { GroupView, QueueView } from '../../protocol/schemas/queues.ts';
 import { formatResume } from '../../protocol/text/queues.ts';
 import { UsageError } from '../../terminal/exit.ts';
 import { printStderr } from '../../terminal/output.ts';
+import { tryRead } from '../lib/command.ts';
 import { parseFlags } from '../lib/flags/from-options.ts';
 import { listOwnFlags, refuseFlags } from '../lib/flags/unused-flags.ts';
 
@@ -46,7 +47,7 @@ const GROUP_FLAGS = ['--group', '--concurrency', '--rate-limit'];
 
 export const LIMIT_GROUP: GroupAction = {
   help: 'apply --concurrency and --rate-limit to only this group, such as one tenant',
-  act(client, queue, group, self) {
+  async act(client, queue, group, self) {
     refuseFlags(
       self,
       listOwnFlags(self).filter((flag) => !GROUP_FLAGS.includes(flag)),
@@ -57,7 +58,13 @@ export const LIMIT_GROUP: GroupAction = {
     const changes = parseFlags({ concurrency, rateLimit }, self.opts(), true);
     if (Object.keys(changes).length === 0)
       throw new UsageError('no limit to change: give one, such as --concurrency 1');
-    return client.queues.updateGroup(queue, group, changes);
+
+    const updated = await client.queues.updateGroup(queue, group, changes);
+    const { limitedBy, detail } =
+      (await tryRead(client.queues.getGroup(queue, group)))?.bottleneck ?? {};
+    if (limitedBy !== undefined)
+      printStderr(`warning: queue ${limitedBy} still holds this group back (${detail})`);
+    return updated;
   },
 };
 

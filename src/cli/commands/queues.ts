@@ -371,7 +371,7 @@ function formatQueue(queue: QueueView): string {
     ['limits', formatLimits({ concurrency, rateLimit })],
     queue.sharedLimit !== undefined && [
       'in use',
-      formatSharedUse(queue.sharedLimit, queue.settings),
+      `${formatSharedUse(queue.sharedLimit, queue.settings)}, with the tasks of its sharers`,
     ],
     queue.sharers !== undefined && ['shared by', queue.sharers.join(', ')],
     ['per group', formatLimits(perGroup)],

@@ -4,7 +4,7 @@ import type { Command } from 'commander';
 import type { Client } from '../../client/client.ts';
 import { RolloutError } from '../../client/services/rollout.ts';
 import type { ServiceSummary, ServiceView } from '../../protocol/schemas/services.ts';
-import { describeProblem } from '../../protocol/text/instances.ts';
+import { describeProblem, formatHealthy } from '../../protocol/text/instances.ts';
 import { describeProbationWait, formatProbation } from '../../protocol/text/probation.ts';
 import { printStderr } from '../../terminal/output.ts';
 import { sanitize } from '../../terminal/text.ts';
@@ -48,7 +48,7 @@ function describeProgress(service: ServiceSummary): string {
   const mayHaveOld = version > 1 || counts.healthy > counts.updated;
   const others = mayHaveOld ? 'more are old, starting or stopping' : 'starting or stopping';
   const parts = [
-    `${counts.updated} of ${counts.desired} instances of version ${version} are healthy`,
+    `${formatHealthy(counts.updated, counts.desired)} instances of version ${version} are healthy`,
     counts.total > counts.updated && `${counts.total - counts.updated} ${others}`,
     counts.unregistered && blocked === null && 'waiting for a new worker to register',
     describeProbationWait(probation),

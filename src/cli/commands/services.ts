@@ -12,6 +12,7 @@ import type { InstanceView, ServiceSummary, ServiceView } from '../../protocol/s
 import type { Usage } from '../../protocol/schemas/usage.ts';
 import {
   describeProblem,
+  formatHealthy,
   isDegradedAfterRollback,
   listAddresses,
 } from '../../protocol/text/instances.ts';
@@ -209,7 +210,7 @@ function formatService(service: ServiceView, usage: Usage | null): string {
   const { beforeRolloutTaskId: taskId } = service;
   const rows: (readonly [string, string])[] = [
     ['service', id],
-    ['state', `${state}: ${counts.healthy} of ${counts.desired} healthy (${mode})`],
+    ['state', `${state}: ${formatHealthy(counts.healthy, counts.desired)} healthy (${mode})`],
     ['rollout', `${rollout.state}, begun ${formatTime(rollout.startedAt)}`],
   ];
   if (blocked !== null) rows.push(['blocked', blocked]);

@@ -17,6 +17,7 @@ import {
   keyHeader,
   PAGE_ASSETS,
   PAGES,
+  PROXY_REFUSALS,
 } from '../../protocol/dashboard-pages.ts';
 import { type ErrorCode, problem } from '../../protocol/errors.ts';
 import { CALL_HEADER, TERM_HEADER } from '../../protocol/late-write-headers.ts';
@@ -265,13 +266,16 @@ export class DashboardProxy {
 
       upstream.on('response', (response) => {
         timer.cancel();
+        resolve(null);
+        if (response.statusCode === 401)
+          return sendError(reply, 'tokenInvalid', PROXY_REFUSALS.badToken);
+
         const headers = Object.entries(response.headers).filter(
           ([name]) => !DROPPED_RESPONSE_HEADERS.has(name),
         );
         reply.writeHead(response.statusCode ?? 502, Object.fromEntries(headers));
         response.on('error', () => reply.destroy());
         response.pipe(reply);
-        resolve(null);
       });
       upstream.on('error', (error) => {
         timer.cancel();
@@ -294,11 +298,7 @@ function isPageFile(url: string): boolean {
 }
 
 const sendNotLoggedIn = (reply: ServerResponse): void =>
-  sendError(
-    reply,
-    'tokenInvalid',
-    'open the address that the running quorate dashboard has printed, which contains a key',
-  );
+  sendError(reply, 'tokenInvalid', PROXY_REFUSALS.noKey);
 
 function sendError(reply: ServerResponse, code: ErrorCode, detail: string): void {
   if (reply.headersSent) return void reply.destroy();

@@ -84,7 +84,7 @@ export class WorkflowsApi<Work extends AnyWork = AnyWork> {
    */
   listTasks(
     id: string,
-    filter: Pick<QueryOf<'listWorkflowTasks'>, 'state' | 'stage'> = {},
+    filter: Pick<QueryOf<'listWorkflowTasks'>, 'state' | 'stage' | 'fromIndex'> = {},
   ): List<WorkflowTask> {
     return this.#caller.list(
       'listWorkflowTasks',

@@ -11,7 +11,7 @@ import { shell } from '../../model/text/shell.ts';
 import { shareAcrossCopies } from '../../model/util/instanceof.ts';
 import { QuorateError } from '../../protocol/errors.ts';
 import type { ServiceView } from '../../protocol/schemas/services.ts';
-import { describeProblem } from '../../protocol/text/instances.ts';
+import { describeProblem, formatHealthy } from '../../protocol/text/instances.ts';
 import { type Clock, sleep } from '../../shared/clock.ts';
 import { parseDurationOption } from '../duration.ts';
 
@@ -165,7 +165,7 @@ function describeCause(
 
 function toTimeoutError(service: ServiceView): RolloutError {
   const { counts, blocked, problems = [] } = service;
-  const text = `${counts.updated} of ${counts.desired} instances of version ${service.version} are healthy after the timeout, and the cluster keeps trying`;
+  const text = `${formatHealthy(counts.updated, counts.desired)} instances of version ${service.version} are healthy after the timeout, and the cluster keeps trying`;
   const parts = [text, blocked ?? [], problems.map(describeProblem)].flat();
   return new RolloutError('rolloutIncomplete', service, parts.join('; '));
 }

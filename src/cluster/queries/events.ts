@@ -4,7 +4,14 @@
  * pack's header is the position at which the previous pack ends.
  */
 
-import { type Event, type EventPosition, getEventType, isBefore } from '../../model/event.ts';
+import {
+  type Event,
+  type EventPosition,
+  getEventType,
+  isBefore,
+  isUndrain,
+  mergePostponements,
+} from '../../model/event.ts';
 import { isTaskEvent } from '../../model/tasks/kind.ts';
 import type { ClusterTime } from '../../model/time.ts';
 import { asBuffer } from '../codec/bytes.ts';
@@ -136,9 +143,10 @@ export class EventTail {
     const pack = log.pack(this.#packNumber, this.#lookup);
     if (pack === null) return [];
 
-    const read = this.#readEvents(pack, isComplete, max);
-    this.#readCount += read.length;
-    const found = read.filter(
+    let read = this.#readEvents(pack, isComplete, max);
+    // The two events of a postponement must be read together. They are always in the same pack.
+    if (isUndrain(read.at(-1))) read = read.concat(this.#readEvents(pack, isComplete, Infinity));
+    const found = mergePostponements(read).filter(
       (event) => !isBefore(event, this.#position) && matchesEvent(event, this.#filter),
     );
 
@@ -161,9 +169,12 @@ export class EventTail {
   #readEvents(pack: Uint8Array, isComplete: boolean, max: number): readonly Event[] {
     const shared = this.log.shared(this.#packNumber);
     this.isSharing = Boolean(shared);
-    if (shared) return shared.slice(this.#readCount, this.#readCount + max);
-    const canSkip = isComplete && !packMayMatch(pack, this.#filter);
-    return canSkip ? [] : this.#reader.read(pack, max);
+    if (!shared && isComplete && !packMayMatch(pack, this.#filter)) return [];
+
+    const read =
+      shared?.slice(this.#readCount, this.#readCount + max) ?? this.#reader.read(pack, max);
+    this.#readCount += read.length;
+    return read;
   }
 
   #enter(pack: number): void {

@@ -45,7 +45,7 @@ import {
 } from '../../model/tasks/spec.ts';
 import type { ClusterTime } from '../../model/time.ts';
 import { invariant } from '../../model/util/invariant.ts';
-import { fromTemplate, getCause, workflowOf } from '../../model/workflow.ts';
+import { fromTemplate, getArrayIndex, getCause, workflowOf } from '../../model/workflow.ts';
 import { copyFields, pickFields } from '../codec/fields.ts';
 import { isDegraded, isSlowed } from '../state/nodes/failure-rates.ts';
 import { sumKept } from '../state/nodes/placement.ts';
@@ -220,6 +220,7 @@ export type FailureView = ReturnType<typeof failureView>;
 interface LinksView {
   dependsOn?: ReturnType<typeof dependencyView>[];
   workflowId?: string;
+  arrayIndex?: number;
   /** For a child, and for a workflow of children: the task whose handler has started them. */
   parentId?: string;
   /** The task that has caused this task to end. */
@@ -228,10 +229,12 @@ interface LinksView {
   joined?: string;
 }
 
-function linksView({ own: { links } }: TaskSpec, causedBy: TaskId | null): LinksView {
+function linksView(spec: TaskSpec, causedBy: TaskId | null): LinksView {
+  const { links } = spec.own;
   const view: LinksView = {};
   if (links?.dependsOn.length) view.dependsOn = links.dependsOn.map(dependencyView);
   if (links?.parent !== undefined) view.workflowId = links.parent;
+  if (links?.isElement) view.arrayIndex = getArrayIndex(spec) as number;
   const parentId = links?.owner ?? links?.ancestors?.at(-1);
   if (parentId !== undefined) view.parentId = parentId;
   if (causedBy !== null) view.causedBy = causedBy;

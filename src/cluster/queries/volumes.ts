@@ -9,6 +9,7 @@
 import { canSee, inScope, partsOf, type Scope, scopeOf } from '../../model/access/scope.ts';
 import type { VolumeBackups } from '../../model/backups/volumes.ts';
 import type { NodeId } from '../../model/ids.ts';
+import { adviseOnNode } from '../../model/nodes/drain-advice.ts';
 import { queueOf } from '../../model/queue.ts';
 import { getVersion, type Service } from '../../model/service.ts';
 import { shell } from '../../model/text/shell.ts';
@@ -225,7 +226,7 @@ export function findVolumeProblem(state: ClusterState, volume: Volume) {
   if (node?.state !== 'ready') {
     const nodeState = node?.state ?? 'gone';
     const restore = adviseRestore(record, [name, '--node', 'NODE']);
-    return `volume ${name} is on node ${nodeId}, which is ${nodeState}: bring the node back, ${restore}or move a copy of the volume (quorate volumes move)`;
+    return `volume ${name} is on node ${nodeId}, which is ${nodeState}: ${adviseOnNode(node)}, ${restore}or move a copy of the volume (quorate volumes move)`;
   }
   if (isReady) return null;
 

@@ -1,4 +1,7 @@
 import type { ComponentChildren, ComponentProps } from 'preact';
+import { useContext } from 'preact/hooks';
+import { AROUND_NODE_TO_UNDRAIN } from '../../model/nodes/drain-advice.ts';
+import { CurrentCaller } from '../rights.ts';
 import { linkTo } from '../router.ts';
 import { clusterNow, duration, formatDateTime, withoutRetryAdvice } from '../text.ts';
 
@@ -41,6 +44,13 @@ export const NodeLink = ({
   readonly id: string | null;
   readonly isLinked: boolean;
 }) => (id !== null && isLinked ? <PageLink page="nodes" id={id} /> : <span>{id ?? '–'}</span>);
+
+/** A manager's sentence. If it advises to undrain a node, it links to the page with that button. */
+export function Advice({ text }: { readonly text: string }) {
+  const isLinked = useContext(CurrentCaller).scope === undefined;
+  const [, before, id, after] = AROUND_NODE_TO_UNDRAIN.exec(text) ?? [];
+  return id === undefined ? text : [before, <NodeLink key={id} {...{ id, isLinked }} />, after];
+}
 
 export const Section = ({
   title,

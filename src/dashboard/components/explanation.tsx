@@ -3,6 +3,7 @@ import type { Explanation } from '../../protocol/schemas/explanation.ts';
 import { omitState } from '../conditions.ts';
 import { useQuery } from '../hooks.ts';
 import { toLocalTimes } from '../text.ts';
+import { Advice } from './common.tsx';
 
 const POLL_MS = 3000;
 
@@ -16,7 +17,7 @@ export const Explained = ({ summary, unblock }: Explanation) => (
     <p>{toLocalTimes(omitState(summary))}</p>
     {unblock.map((advice) => (
       <p key={advice} class="quiet">
-        {toLocalTimes(advice)}
+        <Advice text={toLocalTimes(advice)} />
       </p>
     ))}
   </>

@@ -2,6 +2,7 @@ import { type ComponentChildren, type ComponentProps, createContext, type RefObj
 import { useContext, useEffect, useId, useLayoutEffect, useRef } from 'preact/hooks';
 import { parseDurationMs } from '../../model/text/durations.ts';
 import { invalid } from '../api.ts';
+import { leaveGuard } from '../router.ts';
 
 const LeaveDialog = createContext((): void => {});
 
@@ -34,6 +35,21 @@ export function Dialog({
   const leave = (): void => {
     if (!isEdited.current || confirm('Discard what you have entered?')) element.current?.close();
   };
+
+  // Back leads either to another view of this page, or to another page.
+  useEffect(() => {
+    const address = location.href;
+    leaveGuard.current = () => {
+      leave();
+      if (element.current?.open) history.pushState(null, '', address);
+    };
+    window.onbeforeunload = (event) => void (isEdited.current && event.preventDefault());
+    return () => {
+      leaveGuard.current = null;
+      window.onbeforeunload = null;
+    };
+  }, []);
+
   const onKeyDown = (event: KeyboardEvent): void => {
     // The key that has opened the dialog may still be down, and must not submit the form.
     const isHeldEnter = event.key === 'Enter' && event.repeat;

@@ -11,7 +11,7 @@ import { shortName } from './workflows/stages.ts';
 
 export type NamedTask = Pick<
   TaskView,
-  'id' | 'run' | 'submittedAt' | 'workflowId' | 'parentId' | 'subtasks'
+  'id' | 'run' | 'submittedAt' | 'workflowId' | 'arrayIndex' | 'parentId' | 'subtasks'
 >;
 
 const MAX_DETAIL_CHARS = 100;
@@ -57,7 +57,7 @@ export function TaskIdentity({ task }: { readonly task: NamedTask }) {
     );
   return (
     <small class="task-id">
-      member {shortName(workflowId, id)} of{' '}
+      {task.arrayIndex === undefined ? 'member' : 'element'} {shortName(workflowId, id)} of{' '}
       <a href={linkTo(['workflows', workflowId])}>{workflowId}</a>
     </small>
   );

@@ -1,9 +1,11 @@
 import { useState } from 'preact/hooks';
+import { PROXY_REFUSALS } from '../../protocol/dashboard-pages.ts';
 import { bearer, parseToken } from '../../protocol/token.ts';
 import { ApiError, logIn } from '../api.ts';
 import { ErrorMessage } from '../components/common.tsx';
 import { Form } from '../components/form.tsx';
 import { useAction } from '../hooks.ts';
+import { capitalize } from '../text.ts';
 
 async function logInWith(token: string): Promise<void> {
   if (parseToken(token) === null)
@@ -18,6 +20,14 @@ async function logInWith(token: string): Promise<void> {
 export function Login({ error, done }: { readonly error: ApiError; readonly done: () => void }) {
   const [token, setToken] = useState('');
   const login = useAction(done);
+  if (Object.values(PROXY_REFUSALS).includes(error.message))
+    return (
+      <main class="alone">
+        <h1>Quorate</h1>
+        <p role="alert">{capitalize(error.message)}.</p>
+      </main>
+    );
+
   return (
     <main class="alone">
       <h1>Quorate</h1>

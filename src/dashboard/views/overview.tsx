@@ -10,7 +10,7 @@ import {
   formatManagerRole,
 } from '../../protocol/text/managers.ts';
 import { Channels } from '../components/channels.tsx';
-import { Section, State } from '../components/common.tsx';
+import { Advice, Section, State } from '../components/common.tsx';
 import { EventList } from '../components/event-list.tsx';
 import { type Figure, FigureList } from '../components/figure.tsx';
 import { NodeGrid } from '../components/node-grid.tsx';
@@ -102,7 +102,7 @@ const Alerts = ({ overview: { alerts, cluster } }: { readonly overview: Overview
           </State>
           <div>
             <p>
-              {text} {about !== null && <a href={`/${about}`}>See why</a>}
+              <Advice text={text} /> {about !== null && <a href={`/${about}`}>See why</a>}
             </p>
             <Runbook code={code} />
           </div>

@@ -71,7 +71,7 @@ export function Queue({ id, role, scope, controlsQueues, query }: DetailProps) {
           <History queue={id} query={query} />
           <Times queue={queue} seesNodes={scope === undefined} />
           <div class="beside">
-            <TaskCounts queue={queue} />
+            {!isOnlyALimit(queue) && <TaskCounts queue={queue} />}
             <Settings queue={queue} />
           </div>
           {isEditing && (

@@ -25,7 +25,7 @@ export function Scheduling({ task }: { readonly task: TaskView }) {
   const { response, error } = useQuery('explainTask', { params: { id: task.id } }, POLL_MS);
   if (response === null) return <ErrorMessage error={error} />;
 
-  const { summary, unblock, nodes, facts, waitsFor = [] } = response;
+  const { summary, unblock, nodes, facts, limitedBy, waitsFor = [] } = response;
   const hasObstacles = nodes.some(({ fits }) => !fits);
   return (
     <Section title="Scheduling">
@@ -51,7 +51,11 @@ export function Scheduling({ task }: { readonly task: TaskView }) {
       ))}
       {getCondition(task) === 'backlog' && (
         <p>
-          <a href={linkTo(['queues', task.queue])}>Open its queue</a>
+          <a href={linkTo(['queues', limitedBy ?? task.queue], { group: task.group })}>
+            {limitedBy === undefined
+              ? 'Open its queue'
+              : `Open queue ${limitedBy}, which holds it back`}
+          </a>
         </p>
       )}
       {hasObstacles && (

@@ -98,7 +98,7 @@ function Scale({ service: { id, counts, definition }, action }: Props) {
   const disabled = action.busy || replicas === counts.desired;
 
   return (
-    <Form act={() => replicas > 0 && scale()}>
+    <Form act={() => replicas > 0 && scale()} onInput={action.clearError}>
       <label>
         Replicas
         <input

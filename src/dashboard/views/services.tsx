@@ -2,7 +2,11 @@ import { useState } from 'preact/hooks';
 import { qualify } from '../../model/application.ts';
 import { summarizeError } from '../../model/tasks/error-text.ts';
 import type { ServiceSummary } from '../../protocol/schemas/services.ts';
-import { describeProblem, isDegradedAfterRollback } from '../../protocol/text/instances.ts';
+import {
+  describeProblem,
+  formatHealthy,
+  isDegradedAfterRollback,
+} from '../../protocol/text/instances.ts';
 import { Ago, ErrorMessage, PageLink, State } from '../components/common.tsx';
 import { Field } from '../components/form.tsx';
 import { Deployments } from '../components/services/deployments.tsx';
@@ -83,7 +87,7 @@ const COLUMNS: Column<ServiceSummary>[] = [
   {
     title: 'Healthy',
     isLabelled: true,
-    cell: ({ counts }) => `${count(counts.healthy)} of ${count(counts.desired)}`,
+    cell: ({ counts }) => formatHealthy(counts.healthy, counts.desired),
   },
   { title: 'Version', isLabelled: true, cell: ({ version }) => version },
 ];
@@ -105,6 +109,7 @@ function Rollout({ service }: { readonly service: ServiceSummary }) {
     <>
       <span class={isBad ? 'error' : undefined}>{describeRollout(service)}</span>{' '}
       <small>
+        {service.state === 'degraded' && 'last rollout '}
         <Ago at={rollout.failure?.at ?? rollout.startedAt} />
       </small>
       {reason !== null && <p class="quiet">{reason}</p>}

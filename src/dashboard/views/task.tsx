@@ -6,6 +6,7 @@ import { describePayload } from '../../model/tasks/payload.ts';
 import { formatSubtasks } from '../../model/tasks/subtasks.ts';
 import { stringifyJson } from '../../model/util/json-numbers.ts';
 import type { TaskView } from '../../protocol/schemas/tasks.ts';
+import { formatElementInput } from '../../protocol/text/members.ts';
 import { formatRun } from '../../protocol/text/run.ts';
 import { ErrorMessage, Section, State, TaskLink } from '../components/common.tsx';
 import { ErrorView } from '../components/error-view.tsx';
@@ -16,7 +17,7 @@ import { TextBlock } from '../components/text-block.tsx';
 import { TaskUsageSection } from '../components/usage.tsx';
 import { follow } from '../follow.ts';
 import { useSubject } from '../frame.tsx';
-import { useQuery } from '../hooks.ts';
+import { NO_POLLING, useQuery } from '../hooks.ts';
 import type { Caller } from '../rights.ts';
 import { linkTo } from '../router.ts';
 import type { DetailProps } from '../view-props.ts';
@@ -101,6 +102,7 @@ function Body({
         <Timeline task={task} exists={exists} caller={caller} />
       </div>
       <div>
+        {task.arrayIndex !== undefined && <ElementInput task={task} />}
         {!isWorkflow(task) && <Input task={task} />}
         {exists && task.state === 'running' && <TaskUsageSection id={task.id} />}
         {mayHaveStream && <Stream id={task.id} key={`stream ${task.retriedAt}`} />}
@@ -241,6 +243,14 @@ function Result({ task }: PartProps) {
       {text !== null && <TextBlock title="Result" text={text} />}
     </>
   );
+}
+
+/** Only the array stores the line and the matrix values of an element. */
+function ElementInput({ task: { workflowId = '', arrayIndex } }: PartProps) {
+  const input = { params: { id: workflowId }, query: { fromIndex: arrayIndex, limit: 1 } };
+  const element = useQuery('listWorkflowTasks', input, NO_POLLING).response?.tasks[0];
+  const text = element && formatElementInput(element);
+  return text ? <TextBlock title="Input from its array" text={text} /> : null;
 }
 
 function Input({ task }: PartProps) {

@@ -147,6 +147,8 @@ function describeList(
   if (phase === 'stopped') return `Searched${reached}: ${found}`;
 
   const isWhole = isFirstPage && cursor === null;
+  if (tasks.length === 0 && isWhole && filter.text !== undefined)
+    return "No tasks match. The search leaves out the lines and matrix values of arrays, which an array's page lists.";
   if (tasks.length === 0 && isWhole)
     return Object.keys(filter).length > 0 ? 'No tasks match.' : 'There are no tasks yet.';
   if (isWhole) return found;

@@ -125,11 +125,11 @@ function Stages({
 
   const stages = graph?.stages ?? [];
   const notRun = countNotRun(workflow, stages);
-  // The stages tell the tasks that have not run, and count each element of an inner array.
-  const failed = stages.reduce(
-    (sum, stage) => sum + stage.counts.failed - countNotRunInStage(stage),
-    0,
-  );
+  // Only the stages count each element of an inner array, but they are older than `counts`.
+  const hasInnerArrays = array === null && stages.some(({ type }) => type === 'array');
+  const failed = hasInnerArrays
+    ? stages.reduce((sum, stage) => sum + stage.counts.failed - countNotRunInStage(stage), 0)
+    : counts.failed - notRun;
   // A workflow that was cancelled names no cause, although one of its tasks may have failed before.
   const firstFailed = stages.find(({ failedTask }) => failedTask !== null)?.failedTask ?? null;
   const cause = workflow.state === 'succeeded' ? null : (workflow.causedBy ?? firstFailed);
@@ -246,7 +246,7 @@ function Details({ workflow }: { readonly workflow: WorkflowView }) {
     <FactList
       facts={{
         'Part of': parent && <a href={linkTo(['workflows', parent])}>{parent}</a>,
-        Submitted: `${formatDateTime(submittedAt)}${submittedBy && ` by ${submittedBy}`}`,
+        Submitted: `${formatDateTime(submittedAt)}${submittedBy && ` ${workflow.startedBy ? 'with the rights of' : 'by'} ${submittedBy}`}`,
         'Started by hand': workflow.startedBy && `by ${workflow.startedBy}`,
         Retried: workflow.retriedAt !== undefined && formatDateTime(workflow.retriedAt),
         Ended:

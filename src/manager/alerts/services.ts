@@ -21,7 +21,7 @@ import { describeUnkeptPath, listUnkeptPaths } from '../../model/services/image-
 import { summarizeError } from '../../model/tasks/error-text.ts';
 import { shell } from '../../model/text/shell.ts';
 import type { WallTime } from '../../model/time.ts';
-import { isDegradedAfterRollback } from '../../protocol/text/instances.ts';
+import { formatHealthy, isDegradedAfterRollback } from '../../protocol/text/instances.ts';
 import type { Replica } from '../replica/replica.ts';
 import type { ServiceStatus } from '../summaries/services.ts';
 import type { DiagnosedService } from './service-causes.ts';
@@ -78,7 +78,7 @@ function findServiceAlert(status: DiagnosedService, dateMs: WallTime): DetailedA
   const finding = findRolloutTrouble(status, dateMs) ?? findShortage(status);
   if (finding === null) return null;
 
-  const text = `Service ${id} has ${counts.healthy} of ${counts.desired} instances healthy${finding.detail}`;
+  const text = `Service ${id} has ${formatHealthy(counts.healthy, counts.desired)} instances healthy${finding.detail}`;
   // An outage keeps one code while its reason changes. Otherwise, Prometheus would report it as
   // resolved when, for example, a repair is deployed and waits for its migration.
   const lacksInstances = counts.healthy < counts.desired || status.cause === 'notRepaired';

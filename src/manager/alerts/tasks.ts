@@ -10,6 +10,7 @@ import { firstWaiting } from '../../cluster/state/queues/start-order.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
 import { inScope, type Scope } from '../../model/access/scope.ts';
 import { type Alert, createAlert, type DetailedAlert } from '../../model/alert.ts';
+import { adviseOnNode, isDrainedByUser } from '../../model/nodes/drain-advice.ts';
 import type { Task } from '../../model/task.ts';
 import { isJob } from '../../model/tasks/kind.ts';
 import type { ClusterTime } from '../../model/time.ts';
@@ -110,12 +111,18 @@ function advise(state: ClusterState, waiting: SchedulingClass, first: Task): str
 
 /** For a cluster in which no node is ready. */
 export function computeNoNodeAlerts(state: ClusterState, scope: Scope): Alert[] {
-  const pending = listDueClasses(state, scope).reduce((sum, { placeable }) => sum + placeable, 0);
+  const due = listDueClasses(state, scope);
+  const pending = due.reduce((sum, { placeable }) => sum + placeable, 0);
   if (pending === 0) return [];
+
+  const drained = [...state.nodes.values()].find(
+    (node) =>
+      isDrainedByUser(node) &&
+      due.slice(0, MIN_CLASSES).some((waiting) => isSuitable(node, waiting)),
+  );
+  const advice = drained === undefined ? 'start a worker' : adviseOnNode(drained);
   const tasks = pending === 1 ? 'A task is' : `${pending} tasks are`;
-  return [
-    createAlert('noNodeReady', null, `${tasks} pending, and no node is ready: start a worker.`),
-  ];
+  return [createAlert('noNodeReady', null, `${tasks} pending, and no node is ready: ${advice}.`)];
 }
 
 export function computeFailureAlerts(lastHour: Throughput): Alert[] {

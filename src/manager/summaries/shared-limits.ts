@@ -4,7 +4,7 @@ import type { QueueEntry } from '../../cluster/state/entries.ts';
 import { countActive } from '../../cluster/state/queues/shared-limits.ts';
 import { inScope, type Scope } from '../../model/access/scope.ts';
 import { countQuotaUsed } from '../../model/queues/rate-limit.ts';
-import type { QueueActivityView, QueueView, SharerView } from '../../protocol/schemas/queues.ts';
+import type { QueueView, SharerView } from '../../protocol/schemas/queues.ts';
 import type { Replica } from '../replica/replica.ts';
 
 const MAX_DESCRIBED_SHARERS = 100;
@@ -13,8 +13,10 @@ const MAX_DESCRIBED_SHARERS = 100;
 export const listSharers = (queue: QueueEntry | undefined, scope: Scope): QueueEntry[] =>
   [...(queue?.sharing?.sharers ?? [])].filter(({ name }) => inScope(scope, name));
 
-const toStartsPerMinute = ({ started, windowMs }: QueueActivityView): number =>
-  windowMs === 0 ? 0 : (started * 60_000) / windowMs;
+function measureStarts(replica: Replica, queue: QueueEntry): Map<string, number> {
+  const names = [queue, ...(queue.sharing?.sharers ?? [])].map(({ name }) => name);
+  return replica.recorder.measureStarts(names, replica.clusterMs());
+}
 
 const roundRate = (rate: number): number => Math.round(rate * 10) / 10;
 
@@ -24,13 +26,10 @@ export function withSharedLimit(replica: Replica, view: QueueView, scope: Scope)
   if (queue?.sharing == null) return view;
 
   const nowMs = replica.clusterMs();
-  let startsPerMinute = 0;
-  for (const { name } of [queue, ...queue.sharing.sharers])
-    startsPerMinute += toStartsPerMinute(replica.recorder.summarize(name, nowMs));
-
+  const rates = [...measureStarts(replica, queue).values()];
   const sharedLimit = {
     running: countActive(queue),
-    startsPerMinute: roundRate(startsPerMinute),
+    startsPerMinute: roundRate(rates.reduce((sum, rate) => sum + rate)),
     quotaUsed: countQuotaUsed(queue.bucket, queue.settings.rateLimit, nowMs),
     backlog: listSharers(queue, scope).reduce((sum, { due }) => sum + due.size, queue.due.size),
   };
@@ -39,17 +38,20 @@ export function withSharedLimit(replica: Replica, view: QueueView, scope: Scope)
 
 /** The figures of the sharers that have the largest backlogs, in that order. */
 export function describeSharers(
+  replica: Replica,
   sharers: readonly QueueEntry[],
   getView: (name: string) => QueueView,
 ): SharerView[] {
+  const limiter = sharers[0]?.limiter;
+  const rates = limiter && measureStarts(replica, limiter);
   return sharers
     .toSorted(
       (a, b) => b.due.size - a.due.size || b.active - a.active || (a.name < b.name ? -1 : 1),
     )
     .slice(0, MAX_DESCRIBED_SHARERS)
     .map(({ name, active }) => {
-      const { backlog, oldestDueAgeMs, recent, bottleneck = null } = getView(name);
-      const startsPerMinute = recent === undefined ? 0 : roundRate(toStartsPerMinute(recent));
+      const { backlog, oldestDueAgeMs, bottleneck = null } = getView(name);
+      const startsPerMinute = roundRate(rates?.get(name) ?? 0);
       return { name, running: active, startsPerMinute, backlog, oldestDueAgeMs, bottleneck };
     });
 }

@@ -1,6 +1,6 @@
 import { Type } from 'typebox';
 import { PENDING_REASONS } from '../../model/queue.ts';
-import { PREVIEW } from '../../model/stability.ts';
+import { INTERNAL, PREVIEW } from '../../model/stability.ts';
 import { ABORTED_STEPS_CHOICES } from '../../model/steps/history.ts';
 import { UNDO_STATES } from '../../model/steps/undo.ts';
 import { CONDITIONS } from '../../model/tasks/condition.ts';
@@ -81,7 +81,7 @@ const TaskFilterFields = {
     minLength: 1,
     maxLength: 256,
     description:
-      'Selects the tasks that contain this text in their id, command, input, output, value or error',
+      'Selects the tasks that contain this text in their id, command, handler input, output, value or error. The lines and matrix values of an array are not searched',
   }),
   ignoreCase: Type.Boolean({
     description: 'With `true`, `text` also matches where upper and lower case differ',
@@ -296,6 +296,11 @@ export const TASK_CONTRACTS = {
         ...Id,
         description: "Selects the tasks of one stage, by its id in the workflow's graph",
       } as typeof Id,
+      fromIndex: Type.Integer({
+        ...INTERNAL,
+        minimum: 0,
+        description: 'The first element to list',
+      }),
       ...PageFields,
     }),
     response: workflows.WorkflowTasksResponseSchema,

@@ -33,7 +33,8 @@ export const AuditEventSchema = Type.Object({
   after: TextOrNull,
   reason: Type.Optional(
     Type.String({
-      description: 'Why the run was skipped. Only `schedule.skipped` events have this field',
+      description:
+        'For `schedule.skipped`, why the run was skipped. `node.draining` has it if the deadline of a drain was postponed',
     }),
   ),
   version: Type.Optional(

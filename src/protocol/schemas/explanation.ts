@@ -1,4 +1,5 @@
 import { type Static, Type } from 'typebox';
+import { INTERNAL } from '../../model/stability.ts';
 import { Nullable } from './common.ts';
 import { PendingReasonField, TaskKindField, TaskStateSchema } from './tasks.ts';
 

@@ -258,6 +258,13 @@ export const NodeViewSchema = Type.Object({
       },
     ),
   ),
+  blockedServices: Type.Optional(
+    Type.Array(Type.Object({ id: Type.String(), reason: Type.String() }), {
+      ...PREVIEW,
+      description:
+        'The services that hold up the drain, because no other node can take their instances. Lists of nodes leave this field out',
+    }),
+  ),
   boundServices: Type.Optional(
     Type.Array(
       Type.Object({

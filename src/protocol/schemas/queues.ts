@@ -135,7 +135,7 @@ const SharedLimitSchema = Type.Object(
     }),
     startsPerMinute: Type.Number({
       description:
-        'How many attempts all those queues have started per minute, in the last few minutes',
+        'How many attempts all those queues have started per minute, in the last minute or since they became busy',
     }),
     quotaUsed: Nullable(
       Type.Integer({
@@ -345,7 +345,7 @@ export const GroupViewSchema = Type.Object({
         limitedBy: Type.Optional(
           Type.String({
             description:
-              'The queue that has this pause or limit for the group, if it is the queue in `settings.limitedBy`',
+              'The other queue that has this pause or limit for the group: the queue in `settings.limitedBy`, or a sharer of this queue',
           }),
         ),
         taskId: Type.Optional(

@@ -187,6 +187,7 @@ export const OptionalViewFieldsSchema = Type.Partial(
       description:
         'The service that the task belongs to, if the task is an instance or a `beforeRollout` task',
     }),
+    arrayIndex: Type.Integer({ ...INTERNAL, description: 'The index of an element of an array' }),
     scheduleId: Type.String({ description: 'The schedule that has submitted the task' }),
     startedBy: Type.String({
       description:

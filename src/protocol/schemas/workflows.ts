@@ -214,6 +214,9 @@ export const WorkflowTaskSchema = Type.Object({
   dependsOn: Type.Array(DependencyViewSchema),
   causedBy: CausedBy,
   error: Nullable(Type.String({ description: "The first 200 characters of the task's error" })),
+  diagnosis: Type.Optional(
+    Type.String({ ...INTERNAL, description: "A program's error, with the cause from its output" }),
+  ),
   attempt: Type.Integer(),
   nodeId: Nullable(Type.String()),
   startedAt: Nullable(Type.Number({ description: "When the task's last attempt started" })),

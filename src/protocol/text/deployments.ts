@@ -28,6 +28,14 @@ export function describeChanges({
   return rollbackTo === null ? list : `back to ${describeTarget(rollbackTo)}: ${list}`;
 }
 
+/** A deployment stays `succeeded` after a rollback, so this says which of its parts no longer run. */
+export const listUndone = ({ state, changes }: DeploymentView): string[] =>
+  changes.flatMap(({ id, version, now }) =>
+    state === 'succeeded' && now?.version != null && now.version < (version ?? 0)
+      ? `no longer runs in ${id}, which was rolled back to version ${now.version}`
+      : [],
+  );
+
 export const describeTarget = (rollbackTo: number): string =>
   rollbackTo === 0 ? 'what ran before deployment 1' : `deployment ${rollbackTo}`;
 

@@ -27,3 +27,9 @@ export const isDegradedAfterRollback = ({
   rollout,
 }: Pick<ServiceSummary, 'state' | 'rollout'>): boolean =>
   state === 'degraded' && rollout.state === 'rolledBack';
+
+/** For example `2 of 3`. A rollout starts instances before it stops others, so it can have extra ones. */
+export const formatHealthy = (healthy: number, desired: number): string =>
+  healthy > desired
+    ? `${desired} of ${desired} (+${healthy - desired} extra)`
+    : `${healthy} of ${desired}`;

@@ -3,18 +3,21 @@ import type { WorkflowTask } from '../schemas/workflows.ts';
 
 const MAX_INPUT_CHARS = 200;
 
-/** What tells a member from its siblings, such as its values of a matrix. Empty if that is unknown. */
-export function formatMemberInput({ matrix, input, inputPreview = '' }: WorkflowTask): string {
-  if (matrix === undefined) return input?.slice(0, MAX_INPUT_CHARS) ?? inputPreview;
-  return Object.entries(matrix)
+/** The line of an array's element, or its values of a matrix. Empty if it has neither. */
+export const formatElementInput = ({ matrix = {}, input }: WorkflowTask): string =>
+  input ??
+  Object.entries(matrix)
     .map(([name, value]) => `${name}=${value}`)
     .join(' ');
-}
+
+/** What tells a member from its siblings, for a list. Empty if that is unknown. */
+export const formatMemberInput = (task: WorkflowTask): string =>
+  (formatElementInput(task) || (task.inputPreview ?? '')).slice(0, MAX_INPUT_CHARS);
 
 /** A note for the state of a member, such as a refund that is skipped now, but has paid before. */
 export const formatEarlierRun = ({ beforeRetry }: WorkflowTask): string =>
   beforeRetry === undefined ? '' : ` (${beforeRetry} before the retry)`;
 
 /** The error of a member on one line. Empty unless the member has failed by itself. */
-export const formatOwnError = ({ state, causedBy, error }: WorkflowTask): string =>
-  state === 'failed' && causedBy === null ? summarizeError(error ?? '') : '';
+export const formatOwnError = ({ state, causedBy, error, diagnosis }: WorkflowTask): string =>
+  state === 'failed' && causedBy === null ? summarizeError(diagnosis ?? error ?? '') : '';

@@ -8,6 +8,18 @@ type BoundService = NonNullable<NodeView['boundServices']>[number];
 export const hasKeptDeadline = (before: NodeView, after: NodeView): boolean =>
   before.drainDeadline > 0 && after.drainDeadline === before.drainDeadline;
 
+/** The services that cannot leave the node, each with a text that continues "Service NAME". */
+export const listHeldServices = (node: NodeView): (readonly [id: string, text: string])[] => [
+  ...(node.boundServices ?? []).map((each) => [each.id, describeBoundService(node, each)] as const),
+  ...(node.blockedServices ?? []).map(
+    ({ id, reason }) =>
+      [
+        id,
+        `holds up the drain, because no other node can take its instance (${reason}). Add a node that can, or let a deadline stop the instance.`,
+      ] as const,
+  ),
+];
+
 /** What a drain or loss of the node means for a service. It continues the words "Service NAME". */
 export function describeBoundService(
   { state, drainDeadline, stopping }: NodeView,

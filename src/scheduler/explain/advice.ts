@@ -131,10 +131,7 @@ function adviseOnWaits(
       );
   }
 
-  const hasGroupLimit =
-    group !== undefined && cause.limit !== 'groupPostponed' && cause.limit !== 'ordered';
-  const groupOwner = hasGroupLimit ? findGroupAllowance(group, nowMs).owner.queue.name : queue;
-  const owner = cause.queue?.name ?? groupOwner;
+  const owner = findLimitOwner(task, cause, nowMs);
   if (cause.ahead) help.push(`Wait for task ${cause.ahead}, or cancel it.`);
   else if (cause.limit === 'postponed' || cause.limit === 'groupPostponed')
     help.push(shell`Wait, or end the postponement now: quorate queues resume ${owner}.`);
@@ -145,6 +142,14 @@ function adviseOnWaits(
   if (cause.reason === 'limit' && findSpentQuota(task, nowMs) !== null)
     help.push(SPENT_QUOTA_ADVICE);
   return help;
+}
+
+/** The queue whose settings hold the task back, which may be the queue whose limits it shares. */
+export function findLimitOwner(task: TaskEntry, cause: WaitCause, nowMs: number): string {
+  if (cause.queue !== null) return cause.queue.name;
+  const isGroupLimit = cause.limit === 'groupLimits' || cause.limit?.startsWith('perGroup.');
+  const group = isGroupLimit ? task.lane?.group : undefined;
+  return group ? findGroupAllowance(group, nowMs).owner.queue.name : schedulingQueueOf(task);
 }
 
 /** Advises on something that the task needs and no node can give it. Returns null otherwise. */

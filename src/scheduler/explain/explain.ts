@@ -21,7 +21,7 @@ import { formatPreemptor, MAX_PREEMPTIONS } from '../../model/tasks/preemption.t
 import { formatDuration } from '../../model/text/durations.ts';
 import type { Explanation } from '../../protocol/schemas/explanation.ts';
 import { listReservedAgainst, listReservedCapacity } from '../capacity/reserved-capacity.ts';
-import { advise, adviseOnPriority } from './advice.ts';
+import { advise, adviseOnPriority, findLimitOwner } from './advice.ts';
 import { findCompetition } from './competition.ts';
 import { DEFAULT_CONTEXT, type ExplainContext } from './context.ts';
 import { explainChain } from './explain-chain.ts';
@@ -110,6 +110,7 @@ function explainScheduling(
   const ownReservation = reservations.find(({ taskId }) => taskId === task.id);
   const verdicts = judgeNodes(state, task, context);
   const cause = findCause(state, task, context);
+  const owner = findLimitOwner(task, cause, context.nowMs);
   const standing: Explanation = {
     ...basics,
     ...findCompetitionIfDue(state, task, context),
@@ -119,6 +120,7 @@ function explainScheduling(
 
   return {
     ...standing,
+    ...(owner !== task.schedulingClass.queueEntry.name && { limitedBy: owner }),
     summary: summarizePending(state, task, cause, verdicts, context),
     unblock: [
       ...advise(state, task, cause, verdicts, context),

@@ -29,12 +29,18 @@ import {
 } from '../../cluster/queries/services/services.ts';
 import { findAwaitedMember } from '../../cluster/queries/services/update-groups.ts';
 import { findVolumeObstacle } from '../../cluster/queries/volumes.ts';
-import { isVolumeBusy, matches, satisfiesAll } from '../../cluster/state/nodes/placement.ts';
+import {
+  isSuitable,
+  isVolumeBusy,
+  matches,
+  satisfiesAll,
+} from '../../cluster/state/nodes/placement.ts';
 import { findStartBlocker } from '../../cluster/state/queues/start-blockers.ts';
 import type { ClusterState, NodeEntry, TaskEntry } from '../../cluster/state/state.ts';
 import { hasRoomForInstance } from '../../cluster/state/usage.ts';
 import { inScope, type Scope, scopeOf } from '../../model/access/scope.ts';
 import type { NodeId } from '../../model/ids.ts';
+import { adviseOnNode, isDrainedByUser } from '../../model/nodes/drain-advice.ts';
 import { describeUnset } from '../../model/secret.ts';
 import {
   findSingleWriterMount,
@@ -100,9 +106,18 @@ export function describeMisfit(nodes: Iterable<NodeEntry>, spec: TaskSpec, queue
     .map((node) => ({ id: node.id, reasons: listReasons(node, spec) }))
     .sort((a, b) => a.reasons.length - b.reasons.length || (a.id < b.id ? -1 : 1));
 
-  if (closest === undefined) return 'no node is ready: start a worker';
+  if (closest === undefined)
+    return `no node is ready: ${adviseOnDrains(visible, spec) ?? 'start a worker'}`;
   const details = closest.reasons.join('; ');
   return `on ${closest.id}, ${details || 'the room is being freed'}`;
+}
+
+/** Advises to undrain a node that suits the instance. Returns null if there is no such node. */
+function adviseOnDrains(nodes: Iterable<NodeEntry>, spec: TaskSpec): string | null {
+  const drained = [...nodes].find(
+    (node) => isDrainedByUser(node) && matches(node, spec) && isSuitable(node, spec),
+  );
+  return drained === undefined ? null : adviseOnNode(drained);
 }
 
 /** What the checks know about a service. */
@@ -201,8 +216,15 @@ export function findObstacle(
   if (obstacle !== null) return obstacle;
 
   const hasAllReplicas = replicas !== null && current.length >= replicas;
-  if (hasAllReplicas && placed.length === all.length) return null;
-  return findFirst(SHORTAGE_CHECKS, toShortage(situation));
+  const mustMove = placed.some(
+    (each) =>
+      isDrainedByUser(state.nodes.get(each.nodeId as NodeId)) && !hasDataOnNode(service, each),
+  );
+  if (hasAllReplicas && placed.length === all.length && !mustMove) return null;
+
+  const shortage = findFirst(SHORTAGE_CHECKS, toShortage(situation));
+  const undrain = shortage && adviseOnDrains(state.nodes.values(), spec);
+  return undrain && !shortage.includes(undrain) ? `${shortage}. Or ${undrain}` : shortage;
 }
 
 function findFirst<Facts>(checks: readonly ((facts: Facts) => string | null)[], facts: Facts) {
@@ -302,7 +324,7 @@ function absentDataNode({ state: { nodes }, mount, dataNodeIds }: Situation): st
   const nodeId = dataNodeIds.find((id) => nodes.get(id)?.state !== 'ready');
   if (nodeId === undefined) return null;
   const nodeState = nodes.get(nodeId)?.state ?? 'gone';
-  return `its data in ${mount?.source} is on node ${nodeId}, which is ${nodeState}, and it does not move: bring the node back, or remove the service and apply it again to start elsewhere`;
+  return `its data in ${mount?.source} is on node ${nodeId}, which is ${nodeState}, and it does not move: ${adviseOnNode(nodes.get(nodeId))}, or remove the service and apply it again to start elsewhere`;
 }
 
 /** An instance stays on a node whose labels no longer suit it. An update reports its own obstacles. */

@@ -80,7 +80,7 @@ export async function startModelApi(t: Test) {
 }
 
 /** Starts nginx with its default settings and these `location` blocks, and returns its address. */
-export async function startNginx(t: Test, locations: string): Promise<string> {
+export async function startNginx(t: Test, locations: string, upstreams = ''): Promise<string> {
   const folder = temporary(t);
   const port = await freePort(new Set(), null);
   const paths = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map(
@@ -89,7 +89,7 @@ export async function startNginx(t: Test, locations: string): Promise<string> {
   writeFileSync(
     join(folder, 'nginx.conf'),
     `daemon off; master_process off; pid pid; error_log stderr crit; events {}
-    http { access_log off; ${paths.join(' ')} server { listen 127.0.0.1:${port}; ${locations} } }`,
+    http { access_log off; ${paths.join(' ')} ${upstreams} server { listen 127.0.0.1:${port}; ${locations} } }`,
   );
 
   const nginx = spawn('nginx', ['-p', folder, '-c', 'nginx.conf', '-e', 'stderr'], {

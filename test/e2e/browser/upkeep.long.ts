@@ -165,7 +165,11 @@ t.test('upkeep', { timeout: 900_000 }, async (t) => {
     const banner = page.locator('.trouble');
     await banner.getByText('The cluster has stopped').waitFor();
     await banner.getByText(/does not hear from m\d, m\d/).waitFor();
-    t.equal(await banner.getByRole('link').count(), 1, 'the silent managers get no link');
+    t.equal(
+      await banner.getByRole('link').count(),
+      0,
+      'the others are silent, and this one answers',
+    );
     await banner.getByText('What to do').click();
     await banner.getByText('quorate recover').first().waitFor();
   });

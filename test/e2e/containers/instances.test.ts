@@ -318,7 +318,7 @@ t.test(
         await client.services.waitFor('app');
         await t.rejects(client.nodes.drain('w1', { wait: true }), {
           code: 'drainIncomplete',
-          message: /instance app:\d+ writes to .*app, and does not move/,
+          message: /service app cannot move, because its data \(.*app\) is on this node/,
         });
         await client.nodes.undrain('w1');
 

@@ -7,8 +7,9 @@
  * rollout. `join(node, zone, slots)` registers a worker, or registers it again. `kill` makes a
  * worker fall silent. `callerOf(role, queues)` is a caller whose token is limited to those queues.
  */
-import { describeImmovableInstance } from '../../../src/client/drain-node.ts';
+import { waitUntilDrained } from '../../../src/client/drain-node.ts';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.ts';
+import { systemClock } from '../../../src/shared/clock.ts';
 import t from '../../support/exact-tap.ts';
 import {
   callerOf,
@@ -191,18 +192,16 @@ t.test('a drain names the instances with a volume, and leaves them', async (t) =
   await cluster.elapse(10_000);
   t.strictSame(idsOf(await cluster.get('db')), idsOf(before));
 
-  // The part of the client that `describeImmovableInstance` uses.
   const source = {
-    nodes: { get: async () => node },
-    services: { get: (id: string) => cluster.get(id) },
+    nodes: { get: (id: string) => cluster.call('getNode', named(id)) },
     async *listTasks(query: object) {
       yield* (await cluster.call('listTasks', { query })).tasks;
     },
   };
-  t.match(
-    await describeImmovableInstance(source, node),
-    /has volume db, and does not move from node w1/,
-  );
+  await t.rejects(waitUntilDrained(source, systemClock, await source.nodes.get(node.id), {}), {
+    code: 'drainIncomplete',
+    message: /service db cannot move, because its data \(volume db\) is on this node/,
+  });
 });
 
 t.test('a volume moves to its copy, once nothing runs on it', async (t) => {

@@ -82,7 +82,7 @@ export function addFilterOptions(command: Command, states: readonly TaskView['st
     .option('--until <time>', 'like --since, but only tasks before this time')
     .option(
       '--text <text>',
-      'only tasks with this text in their id, command, input, output or error',
+      'only tasks with this text in their id, command, handler input, output or error. The lines and matrix values of an array are not searched: quorate workflows ID lists them',
     )
     .option('--ignore-case', 'let --text also match where upper and lower case differ')
     .option(

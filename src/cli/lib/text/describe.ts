@@ -198,7 +198,8 @@ function describeRelations(task: TaskView): Row[] {
 
 function describeSubmission(task: TaskView, wallMs: WallTime): Row[] {
   const age = formatDuration(wallMs - task.submittedAt);
-  const submitter = task.submittedBy === '' ? '' : ` by ${task.submittedBy}`;
+  const role = task.startedBy === undefined ? 'by' : 'with the rights of';
+  const submitter = task.submittedBy === '' ? '' : ` ${role} ${task.submittedBy}`;
   const rows: Row[] = [
     ['constraints', sanitize(TASK_ROWS.constraints.format(task.constraints, formatTime)) || 'none'],
     ['timeout', task.timeout === 0 ? 'none' : formatDuration(task.timeout)],

@@ -52,7 +52,7 @@ export function formatMemberState(task: WorkflowTask): string {
 
 /** `release:test failed on node-1 after 3s: exit code 1` */
 function formatMember(task: WorkflowTask): string {
-  const { causedBy, joined, nodeId, startedAt, finishedAt, error } = task;
+  const { causedBy, joined, nodeId, startedAt, finishedAt, error, diagnosis } = task;
   let line = `${formatMemberId(task)} ${formatMemberState(task)}`;
 
   if (causedBy !== null) {
@@ -66,7 +66,7 @@ function formatMember(task: WorkflowTask): string {
   // `joined` is the task that already held this member's unique key, and whose outcome it shares.
   if (joined !== null) return `${line} as ${joined} did`;
   const hasOwnError = task.state === 'failed' && causedBy === null && error !== null;
-  const firstErrorLine = error?.split(/\p{Cc}/u)[0];
+  const firstErrorLine = (diagnosis ?? error)?.split(/\p{Cc}/u)[0];
   return hasOwnError ? `${line}: ${firstErrorLine}` : line;
 }
 

@@ -1,5 +1,6 @@
 import type { GroupView, QueueView } from '../../../protocol/schemas/queues.ts';
 import { useAction } from '../../hooks.ts';
+import { linkTo } from '../../router.ts';
 import { write } from '../../write.ts';
 import { ActionButton } from '../action-button.tsx';
 import { ErrorMessage } from '../common.tsx';
@@ -40,7 +41,7 @@ export function QueueActions({ queue, onChange, onEdit }: Props & { readonly que
 /** The buttons in the row of a group. They change only that group. */
 export function GroupActions({
   queue,
-  group: { name: group, pausedAt },
+  group: { name: group, pausedAt, bottleneck },
   onChange,
   onEdit,
 }: Props & { readonly queue: string; readonly group: GroupView }) {
@@ -48,6 +49,8 @@ export function GroupActions({
   const isPaused = pausedAt !== undefined;
   const verb = isPaused ? 'Resume' : 'Pause';
   const input = { params: { id: queue }, body: { group } };
+  // If another queue has the limit that holds the group back, a higher limit here changes nothing.
+  const other = bottleneck?.limitedBy;
 
   return (
     <div class="queue-actions">
@@ -57,8 +60,9 @@ export function GroupActions({
       >
         {verb}
       </ActionButton>
+      {other && <a href={linkTo(['queues', other], { group })}>Limits in {other}</a>}
       <button type="button" aria-label={`Limits of group ${group}`} onClick={onEdit}>
-        Limits
+        {other ? `Limits in ${queue}` : 'Limits'}
       </button>
       <ErrorMessage error={action.error} />
     </div>

@@ -144,7 +144,10 @@ export function TaskCounts({ queue }: { readonly queue: QueueView }) {
   );
 
   return (
-    <Section title="Tasks" aside="finished tasks are counted until they are deleted">
+    <Section
+      title={queue.sharedLimit ? 'Its own tasks' : 'Tasks'}
+      aside="finished tasks are counted until they are deleted"
+    >
       <table>
         <tbody>
           {row('Pending', counts.pending, 'pending')}

@@ -110,6 +110,8 @@ export function LimitsDialog({
         <p class="quiet">
           Changes apply to waiting tasks at once. Tasks that are already running will not be
           stopped. Write a period as 1s, 5m or 1h.
+          {queue.settings.limitedBy &&
+            ` The limits of queue ${queue.settings.limitedBy} apply too, and no limit here can lift them.`}
         </p>
         <ErrorMessage error={invalidField === null ? save.error : null} />
         <div class="buttons">

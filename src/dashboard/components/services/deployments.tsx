@@ -1,6 +1,10 @@
 import { useState } from 'preact/hooks';
 import type { DeploymentView } from '../../../protocol/schemas/deployments.ts';
-import { describeChanges, findIntervention } from '../../../protocol/text/deployments.ts';
+import {
+  describeChanges,
+  findIntervention,
+  listUndone,
+} from '../../../protocol/text/deployments.ts';
 import { useQuery } from '../../hooks.ts';
 import { Ago, ErrorMessage, Section, State } from '../common.tsx';
 import { Choice } from '../form.tsx';
@@ -70,6 +74,9 @@ function Entry({ deployment }: { readonly deployment: DeploymentView }) {
         </small>
       </div>
       <p>{describeChanges(deployment)}</p>
+      {listUndone(deployment).map((text) => (
+        <p key={text}>It {text}.</p>
+      ))}
       {failure !== null && (
         <p class="error">
           {failure.serviceId}: {failure.reason}

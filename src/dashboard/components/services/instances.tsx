@@ -1,6 +1,6 @@
 import type { InstanceView, ServiceView } from '../../../protocol/schemas/services.ts';
 import type { TaskUsage } from '../../../protocol/schemas/usage.ts';
-import { listAddresses } from '../../../protocol/text/instances.ts';
+import { formatHealthy, listAddresses } from '../../../protocol/text/instances.ts';
 import { linkTo } from '../../router.ts';
 import { clusterNow, count, duration } from '../../text.ts';
 import { Section, State } from '../common.tsx';
@@ -17,10 +17,7 @@ export function Instances({
   readonly showsNodes: boolean;
 }) {
   return (
-    <Section
-      title="Instances"
-      aside={`${count(counts.healthy)} of ${count(counts.desired)} healthy`}
-    >
+    <Section title="Instances" aside={`${formatHealthy(counts.healthy, counts.desired)} healthy`}>
       {instances.length === 0 && <p class="quiet">None.</p>}
       <Table
         class="service-instances stacked"

@@ -5,11 +5,15 @@ import type {
   ServiceSummary,
   ServiceView,
 } from '../../../protocol/schemas/services.ts';
-import { isDegradedAfterRollback, PROBLEM_TEXTS } from '../../../protocol/text/instances.ts';
+import {
+  formatHealthy,
+  isDegradedAfterRollback,
+  PROBLEM_TEXTS,
+} from '../../../protocol/text/instances.ts';
 import { describeProbationWait } from '../../../protocol/text/probation.ts';
 import { linkTo } from '../../router.ts';
 import { clusterNow, count, duration, stripColours } from '../../text.ts';
-import { Ago, TaskLink } from '../common.tsx';
+import { Advice, Ago, TaskLink } from '../common.tsx';
 import { ErrorView } from '../error-view.tsx';
 import { Progress } from '../workflows/progress.tsx';
 
@@ -41,13 +45,13 @@ export function Rollout({ service }: { readonly service: ServiceView }) {
       <h2>
         {describeRollout(service)}{' '}
         <small>
-          started <Ago at={rollout.startedAt} />
+          rollout started <Ago at={rollout.startedAt} />
         </small>
       </h2>
       <HealthyInstances service={service} />
       {blocked !== null && (
         <p>
-          <b>Reason:</b> {blocked}.{' '}
+          <b>Reason:</b> <Advice text={blocked} />.{' '}
           {waiting !== undefined && <a href={linkTo(['tasks', waiting.id])}>Show why it waits</a>}
         </p>
       )}
@@ -115,8 +119,7 @@ function HealthyInstances({ service }: { readonly service: ServiceView }) {
     <div class="flow-summary">
       {(isRollingOut(service) || updated < desired) && <Progress counts={counts} />}
       <p>
-        {count(updated)} of {pluralize(desired, 'instance')} of version {service.version}{' '}
-        {updated === 1 ? 'is' : 'are'} healthy
+        Healthy instances of version {service.version}: {formatHealthy(updated, desired)}
         {healthy > updated && `, and ${count(healthy - updated)} of other versions`}.
         {service.counts.unregistered !== undefined &&
           ' The rollout is waiting for a new worker to register.'}
@@ -165,8 +168,9 @@ const Output = ({ text }: { readonly text: string }) =>
 
 /** The latest rollout in a few words. */
 export function describeRollout(service: ServiceSummary): string {
-  const { rollout, version, blocked, held } = service;
-  if (isDegradedAfterRollback(service)) return `Version ${version} is rolled out`;
+  const { state, counts, rollout, version, blocked, held } = service;
+  if (state === 'degraded' && (rollout.state === 'complete' || rollout.state === 'rolledBack'))
+    return `Version ${version} is ${counts.healthy === 0 ? 'down' : 'degraded'}`;
 
   // `blocked` says why the rollout makes no progress. That is expected while the version is `held`,
   // for example until its dependencies are ready.

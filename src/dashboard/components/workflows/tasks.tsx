@@ -8,7 +8,7 @@ import {
   formatOwnError,
 } from '../../../protocol/text/members.ts';
 import { callApi, keepIfMore } from '../../api.ts';
-import { linkTo } from '../../router.ts';
+import { linkTo, navigate, useLocation } from '../../router.ts';
 import { clusterNow, duration } from '../../text.ts';
 import { ErrorMessage, NodeLink, State, TaskLink } from '../common.tsx';
 import { type Column, Table } from '../table.tsx';
@@ -36,11 +36,16 @@ interface Props {
 
 /** The tasks of an array or a group, one state at a time. The failed ones are shown first. */
 export function Members(props: Props) {
-  const [chosen, choose] = useState<MemberState | null>(null);
+  const { path, query } = useLocation();
+  const chosen = query['state'];
   const states = listCounts(props.counts);
   // The default is also shown when the last task has left the state that the user has chosen.
   const defaultEntry = states[0] ?? (['purged', 0] as const);
   const [state, total] = states.find(([name]) => name === chosen) ?? defaultEntry;
+  // The address has the state and the page, so that Back returns to them.
+  const cursor = state === chosen ? query['cursor'] : undefined;
+  const show = (state: MemberState, cursor?: string) =>
+    navigate(linkTo(path, { ...query, state, cursor }));
 
   return (
     <>
@@ -50,13 +55,13 @@ export function Members(props: Props) {
             key={choice}
             type="button"
             aria-pressed={choice === state}
-            onClick={() => choose(choice)}
+            onClick={() => show(choice)}
           >
             <State of={choice}>{formatCounts({ [choice]: tasks }, { notRun: props.notRun })}</State>
           </button>
         ))}
       </div>
-      <MemberList key={state} {...props} state={state} total={total} />
+      <MemberList key={state} {...props} {...{ state, total, cursor, show }} />
     </>
   );
 }
@@ -65,12 +70,14 @@ interface ListProps extends Props {
   readonly state: MemberState;
   /** The number of tasks in that state. */
   readonly total: number;
+  /** Undefined for the first page. */
+  readonly cursor: string | undefined;
+  readonly show: (state: MemberState, cursor?: string) => void;
 }
 
-/** Loads one page of the tasks in `state`. A null cursor stands for the first page. */
-function useMemberPage({ id, stage, size, state, total, counts }: ListProps) {
-  // Each new object causes a read, so Refresh works although it does not change the cursor.
-  const [request, setRequest] = useState<{ readonly cursor: string | null }>({ cursor: null });
+/** Loads one page of the tasks in `state`. */
+function useMemberPage({ id, stage, size, state, total, counts, cursor: start }: ListProps) {
+  const [refreshes, setRefreshes] = useState(0);
   const [found, setFound] = useState<{ tasks: WorkflowTask[]; cursor: string | null } | null>(null);
   const [error, setError] = useState<Error | null>(null);
   const isLive = size <= MAX_LIVE_TASKS;
@@ -88,7 +95,7 @@ function useMemberPage({ id, stage, size, state, total, counts }: ListProps) {
 
     const read = async (): Promise<void> => {
       const tasks: WorkflowTask[] = [];
-      let { cursor } = request;
+      let cursor = start ?? null;
       // A page ends early when the manager has searched for a while.
       do {
         const limit = PAGE_SIZE - tasks.length;
@@ -108,20 +115,16 @@ function useMemberPage({ id, stage, size, state, total, counts }: ListProps) {
     return () => {
       isCurrent = false;
     };
-  }, [request, liveCounts]);
+  }, [start, refreshes, liveCounts]);
 
-  return {
-    found,
-    error,
-    isFirstPage: request.cursor === null,
-    mayBeOutdated: !isLive || error !== null,
-    goToPage: (cursor: string | null) => setRequest({ cursor }),
-  };
+  const refresh = () => setRefreshes(refreshes + 1);
+  return { found, error, mayBeOutdated: !isLive || error !== null, refresh };
 }
 
 function MemberList(props: ListProps) {
-  const { showsNodes } = props;
-  const { found, error, isFirstPage, mayBeOutdated, goToPage } = useMemberPage(props);
+  const { showsNodes, state, cursor, show } = props;
+  const isFirstPage = cursor === undefined;
+  const { found, error, mayBeOutdated, refresh } = useMemberPage(props);
   if (found === null && error === null) return <p role="status">Searching…</p>;
 
   const tasks = found?.tasks ?? [];
@@ -142,12 +145,12 @@ function MemberList(props: ListProps) {
       />
       <div class="flow-states">
         {(!isFirstPage || mayBeOutdated) && (
-          <button type="button" onClick={() => goToPage(null)}>
+          <button type="button" onClick={isFirstPage ? refresh : () => show(state)}>
             {isFirstPage ? 'Refresh' : 'First tasks'}
           </button>
         )}
         {found?.cursor != null && (
-          <button type="button" onClick={() => goToPage(found.cursor)}>
+          <button type="button" onClick={() => show(state, found.cursor ?? undefined)}>
             Next tasks
           </button>
         )}

@@ -60,11 +60,12 @@ function Drain({ node, done }: Props) {
   const [deadline, setDeadline] = useState('');
   /** The earlier deadline that has held against the chosen one. */
   const [keptAt, setKeptAt] = useState<number | null>(null);
-  const { busy, error, run } = useAction(done);
+  const { busy, error, run, clearError } = useAction(done);
 
   const choose = (value: string): void => {
     setDeadline(value);
     setKeptAt(null);
+    clearError();
   };
 
   const params = { id: node.id };

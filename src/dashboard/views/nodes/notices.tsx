@@ -1,7 +1,7 @@
 import type { ComponentChildren } from 'preact';
 import { pluralize } from '../../../model/text/counts.ts';
 import type { NodeView } from '../../../protocol/schemas/nodes.ts';
-import { describeBoundService } from '../../../protocol/text/nodes.ts';
+import { listHeldServices } from '../../../protocol/text/nodes.ts';
 import { Ago, PageLink } from '../../components/common.tsx';
 import { linkTo } from '../../router.ts';
 import { clusterNow, duration, formatDateTime } from '../../text.ts';
@@ -28,7 +28,7 @@ export function Notices({ node }: { readonly node: NodeView }) {
       <Notice level="bad" title="Lost.">
         Its worker stopped responding <Ago at={node.updatedAt} />. Tasks that can run elsewhere are
         retried on other nodes. The node will return when its worker reconnects.
-        <BoundServices node={node} />
+        <HeldServices node={node} />
       </Notice>
     );
 
@@ -116,11 +116,11 @@ const Quarantine = ({ taskId, running, until, idleSlots }: NonNullable<NodeView[
   </Notice>
 );
 
-const BoundServices = ({ node }: { readonly node: NodeView }) => (
+const HeldServices = ({ node }: { readonly node: NodeView }) => (
   <>
-    {node.boundServices?.map((service) => (
-      <p key={service.id}>
-        Service <PageLink page="services" id={service.id} /> {describeBoundService(node, service)}
+    {listHeldServices(node).map(([id, text]) => (
+      <p key={id}>
+        Service <PageLink page="services" id={id} /> {text}
       </p>
     ))}
   </>
@@ -139,7 +139,7 @@ function Draining({ node }: { readonly node: NodeView }) {
       {tasks === 0
         ? 'It is empty.'
         : `${pluralize(tasks, 'task is', 'tasks are')} left${deadlineNote}.`}
-      <BoundServices node={node} />
+      <HeldServices node={node} />
     </Notice>
   );
 }

@@ -94,7 +94,7 @@ function getTimes(task: TaskView) {
         {formatDateTime(submittedAt)}
         <small>
           <Ago at={submittedAt} />
-          {submittedBy !== '' && `, by ${submittedBy}`}
+          {submittedBy !== '' && `, ${task.startedBy ? 'with the rights of' : 'by'} ${submittedBy}`}
         </small>
       </>
     ),

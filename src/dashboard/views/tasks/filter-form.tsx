@@ -164,7 +164,7 @@ export function FilterForm({
             type="text"
             aria-label="Text to search for"
             aria-invalid={invalid === 'text'}
-            placeholder="id, input, output or error"
+            placeholder="id, command, handler input, output or error"
             autocapitalize="off"
             spellcheck={false}
             value={draft.text ?? ''}

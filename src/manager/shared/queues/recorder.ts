@@ -45,6 +45,8 @@ const RECENT: Range = { ...RANGES['1h'], intervals: 5 };
 const FAILING: Range = { intervalMs: SAMPLE_MS, intervals: FAILING_WINDOW_MS / SAMPLE_MS };
 /** The same five minutes in periods, which show when a backlog began. */
 const BUSY: Range = { intervalMs: SAMPLE_MS, intervals: 30 };
+/** A whole minute, with the period before it and the period in progress. */
+const LAST_MINUTE: Range = { intervalMs: SAMPLE_MS, intervals: 8 };
 /** A rate over a shorter time would be mostly chance. */
 const MIN_RATE_WINDOW_MS = 5000;
 
@@ -277,6 +279,25 @@ export class QueueRecorder {
       else if (period.started + period.ran > 0) since = endAt;
     }
     return { since: since ?? nowMs, ended };
+  }
+
+  /**
+   * The starts per minute of each of these queues, in the last minute or since one of them became
+   * busy. All rates cover the same time, so they can be added up.
+   */
+  measureStarts(names: readonly string[], nowMs: ClusterTime): Map<string, number> {
+    const { intervals } = this.#listIntervals(LAST_MINUTE, nowMs);
+    const isBusy = (bucket: Bucket) =>
+      names.some((name) => bucket.find(name)?.started || bucket.find(name)?.backlog);
+    // The first busy period was idle for an unknown time, so it counts only if too little follows.
+    const firstBusy = intervals.findIndex(({ buckets }) => buckets.some(isBusy));
+    const counted = intervals.slice(Math.min(firstBusy + 1, intervals.length - 2));
+
+    const buckets = counted.flatMap((interval) => interval.buckets);
+    const windowMs = (counted.length - 1) * SAMPLE_MS + (nowMs % SAMPLE_MS);
+    const count = (name: string) =>
+      buckets.reduce((sum, bucket) => sum + (bucket.find(name)?.started ?? 0), 0);
+    return new Map(names.map((name) => [name, (count(name) * 60_000) / windowMs]));
   }
 
   /** How many jobs of a scope finished in each interval. */

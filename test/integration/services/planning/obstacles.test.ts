@@ -1,10 +1,12 @@
 /** What a user is told about a service that does not run as desired. */
 
+import { nodeId } from '../../../../src/model/ids.ts';
 import { RELEASE_MARK } from '../../../../src/model/worker-features.ts';
 import { describeNoSingleNode } from '../../../../src/scheduler/services/obstacles.ts';
 import { submit } from '../../../support/cluster/replicas.ts';
 import t from '../../../support/exact-tap.ts';
 import {
+  EXCLUSIVE,
   GLOBAL,
   MIGRATES,
   on,
@@ -83,8 +85,34 @@ t.test('a draining node is explained only if the service asks for that node', as
   await cluster.define(program('v1', on('n1')));
   t.match(cluster.obstacle(), /: on n1, .*draining/);
   cluster.drain('n2');
-  t.match(cluster.obstacle(), /no node is ready/);
+  t.match(cluster.obstacle(), /no node is ready: undrain node n1 \(quorate nodes undrain n1\)$/);
+  await cluster.define(program('v1', on('n9')));
+  t.match(cluster.obstacle(), /no node is ready: start a worker$/, 'an undrain would not help');
 });
+
+t.test(
+  'an instance that cannot leave a drained node is an obstacle, which names that node',
+  async (t) => {
+    const cases = [
+      [[4], program('v1'), /no node is ready: undrain node n1/],
+      [[4], program('v1', PORT), /no node is ready: undrain node n1/],
+      [[4], program('v1', EXCLUSIVE), /no node is ready: undrain node n1/],
+      [[4, 1], program('v1', slots(2)), /on n2, .*\. Or undrain node n1/],
+      [[4, 4], program('v1', PORT, replicas(2)), /\. Or undrain node n1/],
+      [[4], writer('v1'), /does not move: undrain node n1/],
+    ] as const;
+    for (const [sizes, definition, expected] of cases) {
+      const cluster = await serving([...sizes], definition);
+      cluster.drain('n1');
+      cluster.elapse(2000);
+      t.match(cluster.obstacle(), expected, JSON.stringify(definition));
+    }
+
+    const roomy = await serving([4, 4, 4], program('v1', PORT, replicas(2)));
+    roomy.accept({ type: 'setDraining', nodeId: nodeId('n1'), draining: true });
+    t.equal(roomy.obstacle(), null, 'an instance that can move is none');
+  },
+);
 
 t.test('only an application is advised to declare a secret that the worker lacks', async (t) => {
   const cluster = new StateCluster(4);

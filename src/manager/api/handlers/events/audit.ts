@@ -16,7 +16,13 @@ import type { ClusterState } from '../../../../cluster/state/state.ts';
 import { HIDDEN } from '../../../../model/access/credentials.ts';
 import { inScope, scopeOf } from '../../../../model/access/scope.ts';
 import { toClusterTime, toWallTime } from '../../../../model/dates.ts';
-import { type Event, type EventPosition, getEventType, isBefore } from '../../../../model/event.ts';
+import {
+  type Event,
+  type EventPosition,
+  getEventType,
+  isBefore,
+  mergePostponements,
+} from '../../../../model/event.ts';
 import { EVENT_TYPES, type EventType } from '../../../../model/event-types.ts';
 import type { Preemptor } from '../../../../model/tasks/preemption.ts';
 import { nearest } from '../../../../protocol/did-you-mean.ts';
@@ -102,7 +108,7 @@ function readEventPage(
       if (cost >= MAX_PAGE_COST) return { events, next: formatPosition(position) };
 
       const isSkipped = maySkipPacks && !packMayMatch(pack, filter);
-      const packEvents = isSkipped ? [] : new EventReader().read(pack);
+      const packEvents = isSkipped ? [] : mergePostponements(new EventReader().read(pack));
       cost += 1 + packEvents.length / EVENTS_PER_COST;
 
       for (let index = packEvents.length - 1; index >= 0; index--) {

@@ -2,10 +2,11 @@
 
 import { nodeWithDates } from '../../../../cluster/queries/dates.ts';
 import { listBoundServices } from '../../../../cluster/queries/services/bound-services.ts';
-import { observeAll } from '../../../../cluster/queries/services/services.ts';
+import { hasDataOnNode, observeAll } from '../../../../cluster/queries/services/services.ts';
 import { nodeView } from '../../../../cluster/queries/views.ts';
 import { failedShare } from '../../../../cluster/state/nodes/failure-rates.ts';
-import type { NodeEntry } from '../../../../cluster/state/state.ts';
+import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.ts';
+import { EVERYTHING } from '../../../../model/access/scope.ts';
 import type { Command, CommandOf } from '../../../../model/command.ts';
 import { toWallTime } from '../../../../model/dates.ts';
 import { type NodeId, nodeId as toNodeId } from '../../../../model/ids.ts';
@@ -14,6 +15,7 @@ import type { Duration } from '../../../../model/text/durations.ts';
 import { must } from '../../../../model/util/invariant.ts';
 import type { NodeView } from '../../../../protocol/schemas/nodes.ts';
 import { listReservedCapacity } from '../../../../scheduler/capacity/reserved-capacity.ts';
+import { findObstacle } from '../../../../scheduler/services/obstacles.ts';
 import type { Replica } from '../../../replica/replica.ts';
 import { takePage } from '../../../shared/page-size.ts';
 import { type Caller, getActor } from '../../../shared/roles.ts';
@@ -110,11 +112,13 @@ export function nodeHandlers({ replica, clock }: HandlersOptions) {
       }));
       const quarantine = findQuarantine(replica, node);
       const boundServices = node.state === 'ready' ? [] : describeBoundServices(replica, node);
+      const blockedServices = node.state === 'draining' ? listBlockedServices(replica, node) : [];
       return {
         ...toView(node),
         ...(lastFailures && { lastFailures }),
         ...(quarantine && { quarantine }),
         ...(boundServices.length > 0 && { boundServices }),
+        ...(blockedServices.length > 0 && { blockedServices }),
         runTimes: compareRunTimes(node).slice(0, MAX_LISTED_RUN_TIMES),
       };
     },
@@ -151,15 +155,33 @@ const toDrain = (id: string, deadline: Duration | undefined): CommandOf<'setDrai
   ...(deadline !== undefined && { deadlineMs: requireDuration('deadline', deadline) }),
 });
 
+const listRunning = (state: ClusterState, serviceId: string, node: NodeEntry) =>
+  observeAll(state, serviceId).filter(
+    ({ state: phase, nodeId }) =>
+      nodeId === node.id && ['starting', 'healthy', 'unhealthy'].includes(phase),
+  );
+
 const describeBoundServices = ({ state }: Replica, node: NodeEntry) =>
   listBoundServices(state, new Set([node.id])).map(({ service: { id }, data }) => ({
     id,
     data,
-    isRunning: observeAll(state, id).some(
-      ({ state: phase, nodeId }) =>
-        nodeId === node.id && ['starting', 'healthy', 'unhealthy'].includes(phase),
-    ),
+    isRunning: listRunning(state, id, node).length > 0,
   }));
+
+/** A global service's instance is stopped without a replacement, so it holds no drain up. */
+function listBlockedServices(replica: Replica, node: NodeEntry) {
+  const { state } = replica;
+  return [...state.services.byId.values()]
+    .filter(
+      (service) =>
+        service.replicas !== null &&
+        listRunning(state, service.id, node).some((each) => !hasDataOnNode(service, each)),
+    )
+    .flatMap((service) => {
+      const reason = findObstacle(state, service, replica.clusterMs(), EVERYTHING);
+      return reason === null ? [] : { id: service.id, reason };
+    });
+}
 
 const describeCrashes = (replica: Replica, crashes: NodeCrashes) => ({
   count: crashes.count,

@@ -225,9 +225,11 @@ function findGroupBottleneck(
     .sort((a, b) => b.due - a.due);
   const ofSharer = largest && findGroupBottleneck(context, largest.queue, name, scope);
   if (!ofSharer) return null;
-  return ofSharer.limitedBy === undefined
-    ? { ...ofSharer, detail: `in queue ${largest.queue.name}: ${ofSharer.detail}` }
-    : describeGroupLimit(group, context.nowMs);
+  if (ofSharer.limitedBy !== undefined) return describeGroupLimit(group, context.nowMs);
+
+  const detail = `in queue ${largest.queue.name}: ${ofSharer.detail}`;
+  const isLimit = ofSharer.code === 'concurrency' || ofSharer.code === 'rateLimit';
+  return { ...ofSharer, detail, ...(isLimit && { limitedBy: largest.queue.name }) };
 }
 
 function describeClosedGroup(group: GroupEntry, nowMs: ClusterTime): GroupView['bottleneck'] {

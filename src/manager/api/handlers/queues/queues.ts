@@ -82,7 +82,7 @@ export function queueHandlers({ replica }: HandlersOptions) {
         ...describe(params.id),
         ...(sharers.length > 0 && {
           sharers: sharers.map(({ name }) => name).sort(),
-          sharerFigures: describeSharers(sharers, describe),
+          sharerFigures: describeSharers(replica, sharers, describe),
         }),
         slowest: listSlowest(replica, params.id),
       };

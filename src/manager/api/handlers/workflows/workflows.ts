@@ -44,8 +44,8 @@ import { taskFilter } from '../tasks/filter.ts';
 import { createListSource, readTaskPage } from '../tasks/list.ts';
 import { hasEmptyLog } from '../tasks/log-chunks.ts';
 import { submitSpec } from '../tasks/submit.ts';
+import { previewFailure } from './failure-preview.ts';
 import { WorkflowGraphs } from './graphs.ts';
-import { previewInput } from './input-preview.ts';
 import { locateRejection, toWorkflowSpec } from './spec.ts';
 
 const MAX_RESULTS = 1000;
@@ -189,12 +189,13 @@ export function workflowHandlers(options: HandlersOptions) {
 
     listWorkflowTasks: async ({ params, query }, { caller }) => {
       await untilConsistent(replica, query.consistency);
-      const [from = 0] = parsePosition(parseCursor(replica, query.cursor));
       const owner = requireWorkflow(params.id, caller);
       const isInStage = await selectStage(owner, query.stage);
 
       const { state } = replica;
-      const { matrix, inputs, template } = workflowOf(owner) ?? {};
+      const { array, matrix, inputs, template } = workflowOf(owner) ?? {};
+      const first = Math.max(0, (query.fromIndex ?? 0) - (array?.from ?? 0));
+      const [from = first] = parsePosition(parseCursor(replica, query.cursor));
       // The input of a handler is part of its own task.
       const texts = template?.run.type === 'handler' ? undefined : inputs;
       const isInState = selectState(query.state);
@@ -210,10 +211,9 @@ export function workflowHandlers(options: HandlersOptions) {
 
           const pendingReason = getPendingReason(task);
           const beforeRetry = findRunBeforeRetry(reader, task);
-          const inputPreview = previewInput(replica, task);
           return {
             ...view,
-            ...(inputPreview !== null && { inputPreview }),
+            ...previewFailure(replica, task),
             ...(beforeRetry && { beforeRetry }),
             ...(pendingReason && { pendingReason }),
             ...(isRetrying(state, id) && { retrying: true as const }),

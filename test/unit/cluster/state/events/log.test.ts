@@ -353,3 +353,41 @@ t.test('reading a damaged pack throws', async (t) => {
   t.throws(() => new EventReader().read(pack.subarray(0, pack.length - 1)), { code: 'damaged' });
   t.throws(() => new EventReader().read(Uint8Array.from([9, 0, 0])), { code: 'unknownVersion' });
 });
+
+t.test('an undrain and a drain in one revision are read as one postponement', async (t) => {
+  const cluster = new Cluster();
+  const set = (id: string, draining: boolean, actor = 'ann'): Command => ({
+    type: 'setDraining',
+    nodeId: nodeId(id),
+    draining,
+    actor,
+  });
+  for (const id of ['n', 'o']) cluster.register(id);
+  cluster.apply(set('n', true));
+  cluster.apply(set('n', false), set('n', true));
+  cluster.apply(set('n', false), set('n', true, 'bob'));
+  cluster.apply(set('n', false), set('o', true));
+  cluster.apply(set('o', false));
+  cluster.apply(set('o', true));
+
+  const { state, finished } = cluster.leader;
+  const { all } = state.recorder;
+  const lines = [
+    'node.draining n ready',
+    'node.draining n draining',
+    ...['node.ready n draining', 'node.draining n ready'],
+    ...['node.ready n draining', 'node.draining o ready'],
+    ...['node.ready o draining', 'node.draining o ready'],
+  ];
+  for (const max of [1, 2, 3, 100]) {
+    const tail = new EventTail(all, all.begin, { action: 'setDraining' }, finished);
+    const read: Event[] = [];
+    while (!tail.atEnd) read.push(...tail.next(max));
+    t.same(
+      read.map((event) => `${getEventType(event)} ${event.id} ${event.before}`),
+      lines,
+      `${max} at a time`,
+    );
+  }
+  t.equal(changesIn(all, finished, { action: 'setDraining', types: ['node.ready'] }).length, 3);
+});

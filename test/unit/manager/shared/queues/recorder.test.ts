@@ -47,6 +47,8 @@ function open({ finishedSeq = 0 } = {}) {
       recorder.record(events);
     },
     recent: (seconds: number, name: string) => recorder.summarize(name, START + seconds * 1000),
+    starts: (seconds: number, ...names: string[]) =>
+      [...recorder.measureStarts(names, START + seconds * 1000).values()].map(Math.round),
     chart: (seconds: number, scope?: string[], range: ThroughputRange = '1h') =>
       recorder.readThroughput(state, toScope(scope), range, START + seconds * 1000),
     read: (seconds: number, name: string, range: ThroughputRange = '15m') =>
@@ -179,3 +181,28 @@ t.test('short-lived queues are bounded, and a part of their figures is never sho
     t.equal(chart(seconds).failed.at(-1), MAX_QUEUES + 2);
   }
 });
+
+t.test(
+  'the rate of starts leaves out the idle time before, and adds up among queues',
+  async (t) => {
+    const { apply, starts } = open();
+    const work = (from: number, to: number, ...queues: string[]): void => {
+      for (let second = from; second < to; second++)
+        apply(
+          second,
+          {},
+          queues.map((queue) => assigned(queue, 0)),
+        );
+    };
+    apply(0, {});
+    t.same(starts(200, 'a', 'b'), [0, 0]);
+
+    work(205, 225, 'a', 'a');
+    t.same(starts(225, 'a', 'b'), [120, 0], 'after 20 s');
+    work(225, 305, 'a', 'a');
+    t.same(starts(305, 'a', 'b'), [120, 0], 'after 100 s');
+    work(305, 325, 'a', 'b');
+    t.same(starts(325, 'a', 'b'), [102, 18], 'a second queue takes its share');
+    t.same(starts(400, 'a', 'b'), [0, 0]);
+  },
+);

@@ -17,14 +17,20 @@ import { errorToOutcome } from '../../../../../../src/worker/executors/errors.ts
 import t from '../../../../../support/exact-tap.ts';
 import { packageRoot } from '../../../../../support/package-root.ts';
 
-/** The causes that are split into several groups, or share a group with another. */
-function findMisgrouped(set: string): string[] {
+function readRecorded(set: string) {
   const lines = readFileSync(join(packageRoot(), `test/fixtures/errors/${set}.ndjson`), 'utf8');
-  const rows = lines
+  return lines
     .trim()
     .split('\n')
-    .map((line) => JSON.parse(line) as { cause: string; task: FailedTask })
-    .map(({ cause, task }) => ({ cause, fingerprint: getFingerprint(task) }));
+    .map((line) => JSON.parse(line) as { cause: string; task: FailedTask });
+}
+
+/** The causes that are split into several groups, or share a group with another. */
+function findMisgrouped(set: string): string[] {
+  const rows = readRecorded(set).map(({ cause, task }) => ({
+    cause,
+    fingerprint: getFingerprint(task),
+  }));
 
   const wrong = rows.filter((a) =>
     rows.some((b) => (a.cause === b.cause) !== (a.fingerprint === b.fingerprint)),
@@ -39,6 +45,18 @@ t.test(
     // A single message does not show which of its words are data (docs/reference/task-errors.md).
     const knownMisgrouped = ['text person', 'provider Stripe', 'provider PayPal', 'progress'];
     t.same(findMisgrouped('second'), knownMisgrouped);
+  },
+);
+
+t.test(
+  "a mail server's 421 and 550 are told apart at each step of nodemailer and smtplib",
+  async (t) => {
+    t.same(findMisgrouped('mail'), []);
+
+    const withoutStatus = readRecorded('mail').filter(({ cause, task }) =>
+      describeFailure(task).chain.every(({ status }) => !cause.endsWith(` ${status}`)),
+    );
+    t.same([...new Set(withoutStatus.map(({ cause }) => cause))], []);
   },
 );
 

@@ -11,6 +11,9 @@ export const ExplanationSchema = Type.Object({
   /** What would unblock the task, one sentence each. */
   unblock: Type.Array(Type.String()),
   pendingReason: PendingReasonField,
+  limitedBy: Type.Optional(
+    Type.String({ ...INTERNAL, description: 'The shared queue that holds the task back' }),
+  ),
   waitsFor: Type.Optional(
     Type.Array(Type.String(), {
       description:

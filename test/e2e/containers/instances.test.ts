@@ -102,7 +102,7 @@ t.test(
       async (t) => {
         // The test steers the container with files: `talk` makes it print its secret, `sick` fails
         // its health check, and `crash` ends it.
-        const script = `echo start $A $QUORATE_DEVICE_FPGA >> /data/log
+        const script = `echo start $A $QUORATE_DEVICE_FPGA >> /data/log; echo early $TOKEN
       until [ -e /data/crash ]; do [ -e /data/talk ] && echo $TOKEN; sleep 0.1; done
       rm /data/crash; exit 3`;
         await client.services.upsert(
@@ -126,6 +126,8 @@ t.test(
           /b=c|first-value/,
         );
 
+        await waitFor('its first line', async () => (await readLog(id)) !== '');
+
         // The container is adopted after a stop and after a kill, although its secret is gone.
         rmSync(at('secrets', 'TOKEN'));
         t.match(await stopWorker('w1', 'SIGTERM'), { clean: true });
@@ -138,12 +140,10 @@ t.test(
           instances: [{ id, state: 'healthy' }],
         });
 
-        // The new worker still masks the secret.
+        // The log continues without a gap, and the new worker still masks the secret.
         writeFileSync(at('kept', 'talk'), '');
-        t.notMatch(
-          await waitFor('its output', async () => (await readLog(id)) || null),
-          /first-value/,
-        );
+        await waitFor('further output', async () => (await readLog(id)) !== 'early ***\n');
+        t.match(await readLog(id), /^early \*\*\*\n(\*\*\*\n)+$/);
 
         const run = { type: 'exec', argv: ['sh', '-c', 'echo $QUORATE_DEVICE_FPGA'] } as const;
         await client.submit({ id: 'beside', run, devices: { fpga: 1 } });

@@ -6,11 +6,16 @@ export function countLeading<Item>(
   items: readonly Item[],
   matches: (item: Item) => boolean,
 ): number {
+  return countLeadingIndexes(items.length, (index) => matches(items[index] as Item));
+}
+
+/** Like `countLeading`, for items that are not in an array. */
+export function countLeadingIndexes(length: number, matches: (index: number) => boolean): number {
   let low = 0;
-  let high = items.length;
+  let high = length;
   while (low < high) {
     const middle = (low + high) >> 1;
-    if (matches(items[middle] as Item)) low = middle + 1;
+    if (matches(middle)) low = middle + 1;
     else high = middle;
   }
   return low;

@@ -9,6 +9,7 @@ import { closeSync, fstatSync, openSync, readSync, rmSync, statSync, writeSync }
 import { open } from 'node:fs/promises';
 import { MAX_TIME_MARKS, sliceMarks, type TimeMark } from '../../model/tasks/output-times.ts';
 import type { WallTime } from '../../model/time.ts';
+import { countLeadingIndexes } from '../../model/util/binary-search.ts';
 import { PAGE_BYTES } from '../../protocol/log-frames.ts';
 import type { OutputStream } from '../executors/exec/launcher.ts';
 import type { OutputStore } from '../executors/output.ts';
@@ -271,27 +272,14 @@ function withMarks<Value>(path: string, use: (file: number) => Value): Value | n
 
 /** The number of marks at the beginning of the file for which `isBefore` is true. */
 function countMarks(file: number, isBefore: (mark: TimeMark) => boolean): number {
-  return countLeadingEntries(file, MARK_BYTES, (index) => {
+  return countLeadingIndexes(countEntries(file, MARK_BYTES), (index) => {
     const [mark] = readMarks(file, index, 1);
     return mark !== undefined && isBefore(mark);
   });
 }
 
-/** Finds by binary search how many entries at the beginning of a sorted file match. */
-function countLeadingEntries(
-  file: number,
-  entryBytes: number,
-  matches: (index: number) => boolean,
-): number {
-  let low = 0;
-  let high = Math.floor(fstatSync(file).size / entryBytes);
-  while (low < high) {
-    const middle = (low + high) >> 1;
-    if (matches(middle)) low = middle + 1;
-    else high = middle;
-  }
-  return low;
-}
+const countEntries = (file: number, entryBytes: number): number =>
+  Math.floor(fstatSync(file).size / entryBytes);
 
 /** The first MAX_TIME_MARKS of the marks that apply to the bytes between two positions. */
 function readMarksBetween(file: number, begin: number, end: number): TimeMark[] {
@@ -317,7 +305,7 @@ interface Switches {
 }
 
 function readSwitches(file: number, position: number): Switches {
-  const before = countLeadingEntries(file, SWITCH_BYTES, (index) => {
+  const before = countLeadingIndexes(countEntries(file, SWITCH_BYTES), (index) => {
     const [offset = 0] = readPositions(file, index, 1);
     return offset <= position;
   });

@@ -68,7 +68,7 @@ function createHello(cluster: InProcessCluster): string {
     serverId: 9,
     name: 'stranger',
     start: { number: 1, nonce: 'a' },
-    maxVersion: 11,
+    maxVersion: 12,
     addresses: config.at,
     book: replica.members.known,
     purpose: 'messages',

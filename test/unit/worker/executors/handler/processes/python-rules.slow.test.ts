@@ -46,11 +46,12 @@ return sys.modules["quorate"].__file__`);
     const file = join(installed, 'quorate/__init__.py');
     t.equal(await locate(), file);
 
-    writeFileSync(
-      file,
-      readFileSync(file, 'utf8').replace(/__version__ = "\d+/, '__version__ = "99'),
-    );
-    await t.rejects(locate(), { message: /quorate 99\.\d+ in .* does not fit this worker/ });
+    const source = readFileSync(file, 'utf8');
+    for (const version of ['0.14', '99.0']) {
+      writeFileSync(file, source.replace(/__version__ = "\d+\.\d+/, `__version__ = "${version}`));
+      const message = new RegExp(`quorate ${version} in .* does not fit this worker`);
+      await t.rejects(locate(), { message });
+    }
   },
 );
 

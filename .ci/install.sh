@@ -69,7 +69,7 @@ install_tools() {
   install_from_debian promtool=prometheus chromium=chromium dockerd=docker.io \
     docker-registry=docker-registry ip=iproute2 systemd-analyze=systemd curl=curl jq=jq make=make \
     zsh=zsh fish=fish script=bsdutils openssl=openssl tcpdump=tcpdump json_pp=perl pebble=pebble \
-    busybox=busybox /usr/lib/postgresql/15/bin/postgres=postgresql-15 /usr/sbin/nginx=nginx \
+    /usr/bin/time=time busybox=busybox /usr/lib/postgresql/15/bin/postgres=postgresql-15 /usr/sbin/nginx=nginx \
     /usr/lib/python3/dist-packages/sklearn=python3-sklearn debootstrap=debootstrap ssh=openssh-client
   REQUIRED_TOOLS+=' promtool prometheus chromium docker zsh fish nginx tcpdump postgresql'
   REQUIRED_TOOLS+=' python3 sklearn json::pp pebble busybox debootstrap'

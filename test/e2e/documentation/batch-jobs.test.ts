@@ -1,6 +1,6 @@
 /** Runs the commands of the guide to batch jobs in a copy of examples/sweep. */
 import { execFileSync } from 'node:child_process';
-import { cpSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { cpSync, existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { environmentFor, TestCluster } from '../../support/e2e/cluster.ts';
 import { BLOCKS, Terminal } from '../../support/e2e/pages.ts';
@@ -42,4 +42,35 @@ t.test('the sweep returns a file for each line', async (t) => {
     folder,
   );
   t.equal(`${execFileSync('tar', ['-tf', 'files.tar'], { cwd: folder })}`, 'out/orbit.csv\n');
+
+  await t.test('only the failed lines run again after a repair', async (t) => {
+    const script = join(folder, 'simulate.py');
+    const repaired = readFileSync(script, 'utf8');
+    writeFileSync(script, `${repaired}assert rate < 3.9\n`);
+    rmSync(join(folder, 'results'), { recursive: true });
+    await t.rejects(terminal.run(run, folder));
+
+    writeFileSync(script, repaired);
+    const [repair = ''] = findCommands('Repair a failure');
+    await terminal.run(repair, folder);
+    t.same(readdirSync(join(folder, 'repaired')).sort(), ['.quorate-output', '0']);
+    t.match(JSON.parse(read('../repaired/0/task.json')), { input: '3.9', state: 'succeeded' });
+  });
+
+  const skip = !existsSync('/usr/bin/time') && 'needs GNU time';
+  await t.test('each element fetches its input', { skip }, async (t) => {
+    writeFileSync(join(folder, 'large'), 'b\na\n');
+    writeFileSync(join(folder, 'urls.txt'), `file://${folder}/large\n`);
+    const [fetch = ''] = findCommands('Give each task its input');
+    await terminal.run(fetch, folder);
+    t.equal(read('../sorted/0/files/sorted'), 'a\nb\n');
+    t.match(read('../sorted/0/stderr'), /^\d+\n$/);
+  });
+
+  await t.test('make runs its recipes as tasks', async (t) => {
+    writeFileSync(join(folder, 'Makefile'), 'all: a b\na b:\n\techo $$QUORATE_ATTEMPT > $@\n');
+    const [[make = ''] = []] = findCommands('Use a shared disk').map((text) => text.split('\n'));
+    await terminal.run(make, folder);
+    t.same([read('../a'), read('../b')], ['1\n', '1\n']);
+  });
 });

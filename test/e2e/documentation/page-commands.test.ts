@@ -34,7 +34,8 @@ const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
   'run by test/e2e/installer/guide.long.ts and test/e2e/applications/first-deployment.long.ts':
     /^docs\/guides\/first-deployment.md,/,
   'run by test/e2e/documentation/batch-jobs.test.ts':
-    /^docs\/guides\/batch-jobs.md, (Run a sweep|From your application):/,
+    /^docs\/guides\/batch-jobs.md,(?!.*: snakemake )/,
+  'not run: it needs Snakemake': /^docs\/guides\/batch-jobs.md,.*: snakemake /,
   'run by test/e2e/agent/agent.test.ts': /^docs\/operations\/agent.md,/,
   'run by test/e2e/backups/guide.long.ts':
     /^docs\/operations\/(backup|restore).md, (Set the store|Change the settings|Watch the backups|Decrypt a backup with age|Restore from the store):/,

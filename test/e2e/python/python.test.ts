@@ -280,9 +280,10 @@ t.test('workers in a cluster with TLS', NEEDS_PYTHON, async (t) => {
 t.test('the guide works as it is written, and with an agent', NEEDS_PYTHON, async (t) => {
   const port = await freePort(new Set(), null);
   const terminal = new Terminal(t, { QUORATE_MANAGERS: `127.0.0.1:${port}` });
-  // django.test.ts runs the middleware, which needs a library.
+  // django.test.ts runs the middleware, which needs a library. The one for GPUs needs a GPU.
   const blocks = BLOCKS.filter(
-    ({ page, heading }) => page === 'docs/guides/python.md' && heading !== 'Middleware',
+    ({ page, heading }) =>
+      page === 'docs/guides/python.md' && !['Middleware', 'GPUs'].includes(heading),
   );
   const python = blocks.filter(({ language }) => language === 'python');
   const unitTest = python.findIndex(({ heading }) => heading === 'Test a handler');

@@ -1,7 +1,7 @@
 /*
  * Copies an argument that the user's own code will see again, as middleware sees a task. Unlike
  * structuredClone, the copy keeps its classes, so that middleware can still convert an instance, and
- * the check of inputs can still refuse it. What is only sent needs copy-request.ts instead.
+ * the check of inputs can still refuse it. What is only sent is converted (copy-request.ts).
  */
 import { EventEmitter } from 'node:events';
 import { types } from 'node:util';
@@ -19,68 +19,84 @@ import { findLostGetter, findLostPrivateField } from './tasks/check-input.ts';
 
 /** A deeper value will be refused, and copying all of it could overflow the stack. */
 const MAX_DEPTH = 2 * MAX_JSON_DEPTH;
-/** Ends a quick copy that has gone too deep, probably because of a cycle. */
-const TOO_DEEP = Symbol('too deep');
 
 type Fields = Record<PropertyKey, unknown>;
-/** The copy of each object that has been seen, so that cycles end. */
-type Copies = Map<object, object>;
+/** Replaces a value that has `toJSON`. `path` has the keys that lead to the value. */
+type Convert = (value: { toJSON(key: string): unknown }, path: readonly string[]) => unknown;
 
-/** Functions, signals, streams and instances with private state are shared instead of copied. */
-export function copyValue<Value>(value: Value): Value {
-  try {
-    return copyQuickly(value, new Map(), MAX_JSON_DEPTH) as Value;
-  } catch (error) {
-    if (error !== TOO_DEEP) throw error;
-    return copyPart(value, new Map(), 0) as Value;
-  }
+interface Walk {
+  /** The copy of each object that has been seen, so that cycles end. */
+  readonly copies: Map<object, object>;
+  /** PERF: a large input has thousands of literals, and tracking them takes five times as long. */
+  tracksLiterals: boolean;
+  /** The keys that lead to the current part, by depth. */
+  readonly path: (string | number)[];
+  readonly convert: Convert | undefined;
 }
 
-/** PERF: an input of 128 KiB has thousands of literals and arrays, so this does not track those. */
-function copyQuickly(value: unknown, copies: Copies, levels: number): unknown {
-  if (typeof value !== 'object' || value === null) return value;
-  if (levels === 0) throw TOO_DEEP;
-  // A spread would drop a hidden `toJSON`, and so reveal the fields that it leaves out.
-  if (hasToJson(value)) return copyPart(value, copies, 0);
-
-  const prototype = Object.getPrototypeOf(value);
-  if (prototype === Array.prototype) {
-    const items = (value as unknown[]).slice();
-    for (let index = 0; index < items.length; index++)
-      if (typeof items[index] === 'object')
-        items[index] = copyQuickly(items[index], copies, levels - 1);
-    return items;
-  }
-  if (prototype !== Object.prototype) return copyPart(value, copies, 0);
-
-  const fields: Fields = { ...value };
-  for (const key in fields) {
-    const field = fields[key];
-    if (typeof field === 'object') fields[key] = copyQuickly(field, copies, levels - 1);
-  }
-  return fields;
+/**
+ * Functions, signals, streams and instances with private state are shared instead of copied. With
+ * `convert`, the copy has no classes, but only the fields that JSON would send.
+ */
+export function copyValue<Value>(value: Value, convert?: Convert): Value {
+  const walk: Walk = { copies: new Map(), tracksLiterals: false, path: [], convert };
+  const copy = copyPart(value, walk, 0);
+  // A cycle of literals was unrolled until the walk noticed it, so copy the value once more.
+  if (walk.tracksLiterals) walk.copies.clear();
+  return (walk.tracksLiterals ? copyPart(value, walk, 0) : copy) as Value;
 }
 
 /** `willBeCompared` is true inside a value whose copy `copyIfFaithful` checks as a whole. */
-function copyPart(part: unknown, copies: Copies, depth: number, willBeCompared = false): unknown {
+function copyPart(part: unknown, walk: Walk, depth: number, willBeCompared = false): unknown {
   if (typeof part !== 'object' || part === null || depth > MAX_DEPTH) return part;
-  const known = copies.get(part);
+  const known = walk.copies.get(part);
   if (known !== undefined) return known;
+  if (willBeCompared) return copyObject(part, walk, depth, true);
 
-  const hasOwnJson = hasToJson(part) && !types.isDate(part) && !types.isTypedArray(part);
-  return hasOwnJson && !willBeCompared
-    ? copyIfFaithful(part, copies, depth)
-    : copyObject(part, copies, depth, willBeCompared);
+  if (hasToJson(part)) {
+    if (walk.convert) return walk.convert(part, walk.path.slice(0, depth).map(String));
+    const isBuiltIn = types.isDate(part) || types.isTypedArray(part);
+    if (!isBuiltIn) return copyIfFaithful(part, walk, depth);
+  } else if (walk.convert ? !isScalar(part) : isLiteral(part)) {
+    return copyLiteral(part, walk, depth);
+  }
+  return copyObject(part, walk, depth, false);
+}
+
+const isLiteral = (part: object): boolean =>
+  Object.getPrototypeOf(part) === (Array.isArray(part) ? Array.prototype : Object.prototype);
+
+const isScalar = (part: object): boolean =>
+  !isLiteral(part) && (types.isBoxedPrimitive(part) || JSON.isRawJSON(part));
+
+function copyLiteral(part: object, walk: Walk, depth: number): object {
+  const copy: unknown[] | Fields = Array.isArray(part) ? [...part] : { ...part };
+  walk.tracksLiterals ||= depth > MAX_JSON_DEPTH;
+  if (walk.tracksLiterals) walk.copies.set(part, copy);
+
+  const copyChild = (child: unknown, key: string | number): unknown => {
+    walk.path[depth] = key;
+    return copyPart(child, walk, depth + 1);
+  };
+  if (Array.isArray(copy)) {
+    for (let index = 0; index < copy.length; index++)
+      if (typeof copy[index] === 'object') copy[index] = copyChild(copy[index], index);
+  } else {
+    for (const key in copy)
+      if (typeof copy[key] === 'object') copy[key] = copyChild(copy[key], key);
+  }
+  return copy;
 }
 
 /**
  * Middleware must convert a value with `toJSON`, such as the row of an ORM. Such a value may keep its
  * state where no copy reaches, as in a WeakMap or a proxy, and its copy would then send wrong data.
  */
-function copyIfFaithful(part: object, copies: Copies, depth: number): object {
+function copyIfFaithful(part: object, walk: Walk, depth: number): object {
+  const { copies } = walk;
   const earlierCopies = copies.size;
   try {
-    const copy = types.isProxy(part) ? part : copyObject(part, copies, depth, true);
+    const copy = types.isProxy(part) ? part : copyObject(part, walk, depth, true);
     if (copy === part || stringifyPayload(copy) === stringifyPayload(part)) return copy;
   } catch {
     // For example, the getter of a relation that has not been loaded throws.
@@ -92,14 +108,14 @@ function copyIfFaithful(part: object, copies: Copies, depth: number): object {
   return part;
 }
 
-function copyObject(part: object, copies: Copies, depth: number, willBeCompared: boolean): object {
+function copyObject(part: object, walk: Walk, depth: number, willBeCompared: boolean): object {
   const copy = createShell(part);
   if (copy === null) return part;
-  copies.set(part, copy);
+  walk.copies.set(part, copy);
   const prototype = Object.getPrototypeOf(part);
   if (Object.getPrototypeOf(copy) !== prototype) Object.setPrototypeOf(copy, prototype);
 
-  const copyChild = (child: unknown): unknown => copyPart(child, copies, depth + 1, willBeCompared);
+  const copyChild = (child: unknown): unknown => copyPart(child, walk, depth + 1, willBeCompared);
   if (types.isMap(part))
     for (const [key, item] of part) Map.prototype.set.call(copy, key, copyChild(item));
   else if (types.isSet(part))

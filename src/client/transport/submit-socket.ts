@@ -45,7 +45,7 @@ interface SubmitSocket {
 }
 
 /** The socket of one route, and the offers that lead to the next socket. */
-class Lane {
+class RouteState {
   /** The newest socket. An older socket gets no further call, and closes when it is idle. */
   socket: SubmitSocket | null = null;
   offers = 0;
@@ -63,7 +63,10 @@ class Lane {
 export class SubmitTransport extends HttpTransport {
   readonly #headers: Record<string, string>;
   readonly #clock: Clock;
-  readonly #lanes: Record<SocketRoute, Lane> = { submitTasks: new Lane(), getTask: new Lane() };
+  readonly #byRoute: Record<SocketRoute, RouteState> = {
+    submitTasks: new RouteState(),
+    getTask: new RouteState(),
+  };
 
   constructor(token: string | undefined, clock: Clock = systemClock) {
     super({ clock, ...(token !== undefined && { token }) }, (signal) =>
@@ -82,7 +85,7 @@ export class SubmitTransport extends HttpTransport {
     options: RequestOptions,
   ): Promise<RequestResult<Name>> | null {
     if (name !== 'submitTasks' && name !== 'getTask') return null;
-    const socket = this.#lanes[name as SocketRoute].findOpenSocket(address);
+    const socket = this.#byRoute[name as SocketRoute].findOpenSocket(address);
     if (socket === null || socket.hasOpenCall) return null;
 
     const fits =
@@ -115,17 +118,17 @@ export class SubmitTransport extends HttpTransport {
   }
 
   #onOffer(route: SocketRoute, address: string): void {
-    const lane = this.#lanes[route];
+    const state = this.#byRoute[route];
     const nowMs = this.#clock.nowMs();
-    if (lane.findOpenSocket(address) !== null || nowMs < lane.ignoresOffersUntil) return;
+    if (state.findOpenSocket(address) !== null || nowMs < state.ignoresOffersUntil) return;
 
-    lane.offers = nowMs - lane.lastOfferAt <= MAX_GAP_MS ? lane.offers + 1 : 1;
-    lane.lastOfferAt = nowMs;
-    if (lane.offers < MIN_OFFERS) return;
+    state.offers = nowMs - state.lastOfferAt <= MAX_GAP_MS ? state.offers + 1 : 1;
+    state.lastOfferAt = nowMs;
+    if (state.offers < MIN_OFFERS) return;
 
     // Whatever keeps the socket from opening, calls continue over HTTP. Only success ends the pause.
-    lane.offers = 0;
-    lane.ignoresOffersUntil = nowMs + PAUSE_AFTER_REFUSAL_MS;
+    state.offers = 0;
+    state.ignoresOffersUntil = nowMs + PAUSE_AFTER_REFUSAL_MS;
     this.#open(route, address).catch(() => {});
   }
 
@@ -144,11 +147,11 @@ export class SubmitTransport extends HttpTransport {
 
     webSocket.on('error', () => webSocket.terminate());
     webSocket.once('upgrade', ({ socket: tcp }) =>
-      webSocket.once('open', () => this.#onOpen(this.#lanes[route], address, webSocket, tcp)),
+      webSocket.once('open', () => this.#onOpen(this.#byRoute[route], address, webSocket, tcp)),
     );
   }
 
-  #onOpen(lane: Lane, address: string, webSocket: WebSocket, tcp: Socket): void {
+  #onOpen(state: RouteState, address: string, webSocket: WebSocket, tcp: Socket): void {
     const post = (request: LocalRequest): void =>
       request.type === 'call' ? webSocket.send(JSON.stringify(request)) : webSocket.terminate();
     const calls = new LocalTransport(post, this.#clock);
@@ -160,8 +163,8 @@ export class SubmitTransport extends HttpTransport {
       hasOpenCall: false,
       closeCode: null,
     };
-    lane.socket = socket;
-    lane.ignoresOffersUntil = Number.NEGATIVE_INFINITY;
+    state.socket = socket;
+    state.ignoresOffersUntil = Number.NEGATIVE_INFINITY;
 
     webSocket.on('message', (message: Buffer) => {
       try {

@@ -3,7 +3,7 @@ import type { RequestInput, ResponseOf } from '../../protocol/http.ts';
 import type { WriteStamp } from '../../protocol/late-write-headers.ts';
 import type { JsonRoute } from '../../protocol/routes.ts';
 import type { AssignmentUpdate } from '../../protocol/schemas/workers.ts';
-import type { Patience } from '../overload/work-lane.ts';
+import type { Patience } from '../overload/waitlist.ts';
 import type { Caller } from '../shared/roles.ts';
 
 export interface CallContext {

@@ -8,7 +8,7 @@ import type { LocalCall, LocalRequest, LocalResponse } from '../../protocol/loca
 import { isLongPoll, routes } from '../../protocol/routes.ts';
 import type { Clock, Timer } from '../../shared/clock.ts';
 import { toPatience } from '../overload/caller-timeouts.ts';
-import { MAX_DELAY_MS, type Patience } from '../overload/work-lane.ts';
+import { MAX_DELAY_MS, type Patience } from '../overload/waitlist.ts';
 import type { WorkQueue } from '../overload/work-queue.ts';
 import type { Caller } from '../shared/roles.ts';
 import type { Admission } from './access/authorizer.ts';

@@ -23,7 +23,7 @@ import {
   MAX_VERY_LONG_DELAY_MS,
   PATIENCES,
   type Patience,
-} from './work-lane.ts';
+} from './waitlist.ts';
 
 /**
  * A caller's timeout counts as long if, after the longest wait in the queue, it still leaves a
@@ -38,7 +38,7 @@ const MIN_PAUSE_MS = 0.9 * MAX_DELAY_MS;
 /** A connection stays insistent for this long after its latest rejection. */
 const INSISTENT_MS = 60_000;
 
-/** Decides how long a request may wait at an overloaded manager (see work-lane.ts). */
+/** Decides how long a request may wait at an overloaded manager (see waitlist.ts). */
 export class PatienceTracker {
   readonly #rejections = new WeakMap<Socket, { readonly at: MonotonicTime; isIgnored: boolean }>();
   readonly #respondedAt = new WeakMap<Socket, MonotonicTime>();

@@ -10,7 +10,7 @@
  * - `submit` (new tasks) runs last, but gets at least a thirtieth of the time.
  *
  * A job runs immediately if nothing is ahead of it and the slice has time left. Otherwise the job
- * waits in the lane of its class. work-lane.ts decides which job of a lane is next, and which jobs
+ * waits in the waitlist of its class. waitlist.ts decides which job of a waitlist is next, and which jobs
  * are rejected under overload.
  *
  * - A rejected job has not run, so its caller can safely repeat it. A job that has no `reject` is
@@ -37,12 +37,12 @@ import type { Clock, Timer } from '../../shared/clock.ts';
 import { SkipBudget } from './accept-limit.ts';
 import {
   type Job,
-  Lane,
   MAX_DELAY_MS,
   MAX_LONG_DELAY_MS,
   type Patience,
   type TimeShare,
-} from './work-lane.ts';
+  Waitlist,
+} from './waitlist.ts';
 
 /** The most important class comes first. */
 export const WORK_CLASSES = ['control', 'worker', 'request', 'submit'] as const;
@@ -92,13 +92,13 @@ export interface WorkQueueHost {
 export class WorkQueue {
   readonly #clock: Clock;
   readonly #host: WorkQueueHost;
-  readonly #lanes = {
-    control: new Lane(null),
-    worker: new Lane(null),
-    request: new Lane(MIN_SHARE),
-    submit: new Lane(MIN_SUBMIT_SHARE),
+  readonly #waitlists = {
+    control: new Waitlist(null),
+    worker: new Waitlist(null),
+    request: new Waitlist(MIN_SHARE),
+    submit: new Waitlist(MIN_SUBMIT_SHARE),
   };
-  /** The number of waiting jobs in all lanes. */
+  /** The number of waiting jobs in all waitlists. */
   #size = 0;
   /** When the current slice ends, or null between slices. */
   #sliceEndsAt: MonotonicTime | null = null;
@@ -137,7 +137,7 @@ export class WorkQueue {
    * throw. Under overload, `reject` is called instead. A job without `reject` is never rejected.
    *
    * `patience` says how long the caller is prepared to wait, and so how soon its job may be
-   * rejected (work-lane.ts).
+   * rejected (waitlist.ts).
    */
   add(
     workClass: WorkClass,
@@ -146,19 +146,19 @@ export class WorkQueue {
     patience: Patience = 'short',
   ): void {
     this.serveConsensus();
-    const lane = this.#lanes[workClass];
+    const waitlist = this.#waitlists[workClass];
     const nowMs = this.#clock.nowMs();
 
-    const isNext = lane.isEmpty && !this.#isOutranked(lane);
+    const isNext = waitlist.isEmpty && !this.#isOutranked(waitlist);
     if (isNext && nowMs < this.#ensureSlice(nowMs)) {
       // Nothing is queued, but `#endSlice` must still end the slice.
       this.#schedule();
       run();
-    } else if (lane.isFull && reject !== null) {
-      lane.shed += 1;
+    } else if (waitlist.isFull && reject !== null) {
+      waitlist.shed += 1;
       reject(overloadedError('too many requests are waiting already'));
     } else {
-      lane.push({ queuedAt: nowMs, run, reject }, patience);
+      waitlist.push({ queuedAt: nowMs, run, reject }, patience);
       this.#onQueued();
     }
   }
@@ -166,7 +166,10 @@ export class WorkQueue {
   /** Resolves in a later slice. What the caller does next counts towards that slice. */
   yield(workClass: WorkClass): Promise<void> {
     return new Promise((run) => {
-      this.#lanes[workClass].push({ queuedAt: this.#clock.nowMs(), run, reject: null }, 'short');
+      this.#waitlists[workClass].push(
+        { queuedAt: this.#clock.nowMs(), run, reject: null },
+        'short',
+      );
       this.#onQueued();
     });
   }
@@ -174,7 +177,7 @@ export class WorkQueue {
   /** Like `yield`, for the rest of a job that has had its turn: it stays first in its class. */
   resume(workClass: WorkClass): Promise<void> {
     return new Promise((run) => {
-      this.#lanes[workClass].pushFirst(run, this.#clock.nowMs());
+      this.#waitlists[workClass].pushFirst(run, this.#clock.nowMs());
       this.#onQueued();
     });
   }
@@ -206,12 +209,12 @@ export class WorkQueue {
 
   /** How long the oldest job of a class has waited; 0 if none waits. */
   delayMs(workClass: WorkClass): number {
-    return this.#lanes[workClass].delayMs(this.#clock.nowMs());
+    return this.#waitlists[workClass].delayMs(this.#clock.nowMs());
   }
 
   /** The number of jobs that were rejected. */
   shed(workClass: WorkClass): number {
-    return this.#lanes[workClass].shed;
+    return this.#waitlists[workClass].shed;
   }
 
   #onQueued(): void {
@@ -229,14 +232,14 @@ export class WorkQueue {
     return this.#sliceEndsAt;
   }
 
-  /** Whether more important work is waiting, either in another lane or in the host. */
-  #isOutranked(lane: Lane): boolean {
+  /** Whether more important work is waiting, either in another waitlist or in the host. */
+  #isOutranked(waitlist: Waitlist): boolean {
     for (const workClass of WORK_CLASSES) {
-      const other = this.#lanes[workClass];
-      if (other === lane) break;
+      const other = this.#waitlists[workClass];
+      if (other === waitlist) break;
       if (!other.isEmpty) return true;
     }
-    return lane === this.#lanes.submit && this.#host.holdsSubmits();
+    return waitlist === this.#waitlists.submit && this.#host.holdsSubmits();
   }
 
   /** Each job has its own callback, so that the promises it settles count towards the slice. */
@@ -253,17 +256,17 @@ export class WorkQueue {
   }
 
   #isFleetRejoining(): boolean {
-    return this.#lanes.control.size >= MIN_REJOIN_JOBS;
+    return this.#waitlists.control.size >= MIN_REJOIN_JOBS;
   }
 
   /** Skipping ends sooner while a *hurried* caller waits, which is one with `short` patience. */
   #maySkipSlice(): boolean {
-    const { request, submit } = this.#lanes;
+    const { request, submit } = this.#waitlists;
     return this.#skipBudget.allowsSkip(request.hasHurriedCaller || submit.hasHurriedCaller);
   }
 
   #chooseSliceMs(nowMs: MonotonicTime): number {
-    const { worker, submit } = this.#lanes;
+    const { worker, submit } = this.#waitlists;
     const areSubmitsLate = submit.delayMs(nowMs) > MAX_LONG_DELAY_MS;
     if (areSubmitsLate && this.#skipBudget.hasAcceptedCrowd) return CATCH_UP_SLICE_MS;
 
@@ -293,26 +296,26 @@ export class WorkQueue {
     const mayReject = nowMs + SLICE_MS / 2 < sliceEndsAt;
     if (mayReject && this.#rejectOverdue(nowMs)) return;
 
-    const lane = this.#nextLane(nowMs);
-    if (lane === null) return;
-    if (lane === this.#lanes.control) this.#controlJobsInARow += 1;
-    if (lane === this.#lanes.worker) this.#controlJobsInARow = 0;
+    const waitlist = this.#nextWaitlist(nowMs);
+    if (waitlist === null) return;
+    if (waitlist === this.#waitlists.control) this.#controlJobsInARow += 1;
+    if (waitlist === this.#waitlists.worker) this.#controlJobsInARow = 0;
 
-    const job = lane.takeNext();
-    // A job uses up its lane's minimum share only if it overtakes more important work.
-    this.#beginJob(this.#isOutranked(lane) ? lane.minShare : null, nowMs);
+    const job = waitlist.takeNext();
+    // A job uses up its waitlist's minimum share only if it overtakes more important work.
+    this.#beginJob(this.#isOutranked(waitlist) ? waitlist.minShare : null, nowMs);
     job.run();
   };
 
   /** Rejects one job. Returns false if no job should be rejected now. */
   #rejectOverdue(nowMs: MonotonicTime): boolean {
-    const { request, submit } = this.#lanes;
-    const lane = request.hasOverdue(nowMs) ? request : submit;
-    const overdue = lane.takeOverdue(nowMs);
+    const { request, submit } = this.#waitlists;
+    const waitlist = request.hasOverdue(nowMs) ? request : submit;
+    const overdue = waitlist.takeOverdue(nowMs);
     if (overdue === null) return false;
 
     const { job, share } = overdue;
-    lane.shed += 1;
+    waitlist.shed += 1;
     this.#beginJob(share, nowMs);
     job.reject?.(overloadedError(`this one waited for ${Math.round(nowMs - job.queuedAt)} ms`));
     return true;
@@ -333,13 +336,13 @@ export class WorkQueue {
     this.#sliceEndsAt = null;
     if (this.#size === 0) return;
 
-    const hasWork = this.#nextLane(nowMs) !== null || this.#lanes.submit.hasOverdue(nowMs);
+    const hasWork = this.#nextWaitlist(nowMs) !== null || this.#waitlists.submit.hasOverdue(nowMs);
     if (hasWork) this.#schedule();
     else this.#wakeForHeldSubmits(nowMs);
   };
 
   #wakeForHeldSubmits(nowMs: MonotonicTime): void {
-    const untilShareMs = this.#lanes.submit.entitledAt - nowMs + 1;
+    const untilShareMs = this.#waitlists.submit.entitledAt - nowMs + 1;
     this.#shareTimer ??= this.#clock.after(Math.min(untilShareMs, MAX_SLEEP_MS), () => {
       this.#shareTimer = null;
       this.wake();
@@ -347,11 +350,11 @@ export class WorkQueue {
   }
 
   /**
-   * The least important lanes are asked first, because they are due only if their minimum share
+   * The least important waitlists are asked first, because they are due only if their minimum share
    * entitles them to run, or if nothing outranks them.
    */
-  #nextLane(nowMs: MonotonicTime): Lane | null {
-    const { control, worker, request, submit } = this.#lanes;
+  #nextWaitlist(nowMs: MonotonicTime): Waitlist | null {
+    const { control, worker, request, submit } = this.#waitlists;
     if (this.#isDue(submit, nowMs)) return submit;
     if (this.#isDue(request, nowMs)) return request;
 
@@ -360,9 +363,9 @@ export class WorkQueue {
     return control.isEmpty ? null : control;
   }
 
-  #isDue(lane: Lane, nowMs: MonotonicTime): boolean {
-    if (lane.isEmpty) return false;
-    return lane.entitledAt <= nowMs || !this.#isOutranked(lane);
+  #isDue(waitlist: Waitlist, nowMs: MonotonicTime): boolean {
+    if (waitlist.isEmpty) return false;
+    return waitlist.entitledAt <= nowMs || !this.#isOutranked(waitlist);
   }
 
   /** Charges the time since the previous job began to the share that pays for that job, if any. */

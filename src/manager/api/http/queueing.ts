@@ -9,7 +9,7 @@ import type { Route } from '../../../protocol/routes/route.ts';
 import { BUSY_HEADER, isLongPoll, type RouteName, routes } from '../../../protocol/routes.ts';
 import type { Clock } from '../../../shared/clock.ts';
 import { classifyByTimeout, PatienceTracker } from '../../overload/caller-timeouts.ts';
-import { MAX_DELAY_MS, type Patience } from '../../overload/work-lane.ts';
+import { MAX_DELAY_MS, type Patience } from '../../overload/waitlist.ts';
 import type { WorkClass, WorkQueue } from '../../overload/work-queue.ts';
 import type { CallContext } from '../api.ts';
 import { JsonBody, type OpenResponse } from './bodies.ts';

@@ -6,7 +6,7 @@ import type { CallContext } from '../../../../src/manager/api/api.ts';
 import { BodyBudget, MAX_FULL_SIZE_BODIES } from '../../../../src/manager/api/http/body-budget.ts';
 import { Replies } from '../../../../src/manager/api/http/replies.ts';
 import { LocalServer } from '../../../../src/manager/api/local.ts';
-import { BURST_MS } from '../../../../src/manager/overload/work-lane.ts';
+import { BURST_MS } from '../../../../src/manager/overload/waitlist.ts';
 import { WorkQueue } from '../../../../src/manager/overload/work-queue.ts';
 import { QuorateError } from '../../../../src/protocol/errors.ts';
 import { silentLogger } from '../../../../src/shared/logger.ts';

@@ -2,7 +2,7 @@
 import { Client } from 'undici';
 import { createHttpTransport } from '../../../../src/client/transport/http-call.ts';
 import type { CallContext } from '../../../../src/manager/api/api.ts';
-import { MAX_DELAY_MS } from '../../../../src/manager/overload/work-lane.ts';
+import { MAX_DELAY_MS } from '../../../../src/manager/overload/waitlist.ts';
 import { QuorateError } from '../../../../src/protocol/errors.ts';
 import { TIMEOUT_HEADER } from '../../../../src/protocol/routes.ts';
 import t from '../../../support/exact-tap.ts';

@@ -21,13 +21,13 @@ import { parseInTurn } from '../../../../src/manager/api/http/queueing.ts';
 import { MAX_HURRIED_ACCEPTS_IN_A_ROW } from '../../../../src/manager/overload/accept-limit.ts';
 import {
   BURST_MS,
-  Lane,
   MAX_DELAY_MS,
   MAX_LONG_DELAY_MS,
   MAX_VERY_LONG_DELAY_MS,
   MAX_WAITING_JOBS,
   type Patience,
-} from '../../../../src/manager/overload/work-lane.ts';
+  Waitlist,
+} from '../../../../src/manager/overload/waitlist.ts';
 import {
   CATCH_UP_SLICE_MS,
   FLEET_SLICE_MS,
@@ -302,7 +302,7 @@ t.test('waiting requests take bounded memory', async (t) => {
   t.equal(request.body, undefined, 'a request whose caller has hung up keeps no body');
 
   add('submit', MAX_WAITING_JOBS, 0);
-  t.same(rejected, ['overloaded'], 'a full lane rejects at once');
+  t.same(rejected, ['overloaded'], 'a full waitlist rejects at once');
 });
 
 t.test('over HTTP, the timeout and the conduct of a caller decide how long it waits', async (t) => {
@@ -412,27 +412,27 @@ t.test(
 t.test(
   'a hurried caller counts until it is served or rejected, even behind other work',
   async (t) => {
-    const lane = new Lane(null);
+    const waitlist = new Waitlist(null);
     const respond = (): void => {};
     const request = { queuedAt: 0, run: respond, reject: respond };
     const restOfLongRead = { ...request, reject: null };
 
-    lane.push(restOfLongRead, 'short');
-    t.notOk(lane.hasHurriedCaller, 'work that has yielded is not a caller');
+    waitlist.push(restOfLongRead, 'short');
+    t.notOk(waitlist.hasHurriedCaller, 'work that has yielded is not a caller');
 
-    lane.push(request, 'short');
-    lane.push(request, 'short');
-    t.ok(lane.hasHurriedCaller, 'the callers behind that work are noticed');
+    waitlist.push(request, 'short');
+    waitlist.push(request, 'short');
+    t.ok(waitlist.hasHurriedCaller, 'the callers behind that work are noticed');
 
-    lane.takeNext();
-    lane.takeNext();
-    t.ok(lane.hasHurriedCaller, 'the second caller is still waiting');
+    waitlist.takeNext();
+    waitlist.takeNext();
+    t.ok(waitlist.hasHurriedCaller, 'the second caller is still waiting');
 
-    t.ok(lane.takeOverdue(BURST_MS + 1), 'the second caller is rejected');
-    t.notOk(lane.hasHurriedCaller);
+    t.ok(waitlist.takeOverdue(BURST_MS + 1), 'the second caller is rejected');
+    t.notOk(waitlist.hasHurriedCaller);
 
-    lane.push(request, 'long');
-    t.notOk(lane.hasHurriedCaller, 'a patient caller is not hurried');
+    waitlist.push(request, 'long');
+    t.notOk(waitlist.hasHurriedCaller, 'a patient caller is not hurried');
   },
 );
 

@@ -8,7 +8,7 @@ import type { Admission } from '../../../../../src/manager/api/access/authorizer
 import type { CallContext } from '../../../../../src/manager/api/api.ts';
 import type { HttpOptions } from '../../../../../src/manager/api/http/server.ts';
 import { acceptWorkerConnections } from '../../../../../src/manager/api/workers/websocket.ts';
-import { MAX_DELAY_MS, type Patience } from '../../../../../src/manager/overload/work-lane.ts';
+import { MAX_DELAY_MS, type Patience } from '../../../../../src/manager/overload/waitlist.ts';
 import { DEFAULT_LIMITS } from '../../../../../src/manager/shared/config.ts';
 import { QuorateError } from '../../../../../src/protocol/errors.ts';
 import { PAYLOADS_HEADER, ZSTD_HEADER } from '../../../../../src/protocol/routes.ts';

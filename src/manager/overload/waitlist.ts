@@ -5,7 +5,7 @@
  * time, and keeps its connection from sending the next request. But a request must not wait until
  * its caller gives up, because that caller would not know whether the request was carried out.
  *
- * So a lane has one queue for each kind of caller, and the queues take turns:
+ * So a waitlist has one queue for each kind of caller, and the queues take turns:
  *
  * - `short`: The caller has a short or unknown timeout. Its job is overdue after 500 ms.
  * - `newcomer`: The caller's timeout is unknown, and this is the first request of its connection.
@@ -18,7 +18,7 @@
  * - `insistent`: The caller ignores Retry-After, so a rejection would only bring its next request
  *   sooner. Its job is overdue after 3.5 s.
  *
- * A lane that has not been empty for 2 s is overloaded, and rejects overdue jobs. Measuring the
+ * A waitlist that has not been empty for 2 s is overloaded, and rejects overdue jobs. Measuring the
  * delay tells a burst from an overload on a machine of any speed, which a length would not do.
  *
  * - Each queue may spend only a fixed share of the time on rejections. Once that share is used up,
@@ -36,7 +36,7 @@ import type { QuorateError } from '../../protocol/errors.ts';
 export const PATIENCES = ['short', 'newcomer', 'eager', 'long', 'veryLong', 'insistent'] as const;
 export type Patience = (typeof PATIENCES)[number];
 
-/** A lane that was never empty for this long is overloaded, not just absorbing a burst. */
+/** A waitlist that was never empty for this long is overloaded, not just absorbing a burst. */
 export const BURST_MS = 2000;
 /** A job in the queues `short`, `newcomer` and `eager` is overdue after this time. */
 export const MAX_DELAY_MS = 500;
@@ -45,7 +45,7 @@ export const MAX_LONG_DELAY_MS = 3500;
 /** A job in the queue `veryLong` is overdue after this time. */
 export const MAX_VERY_LONG_DELAY_MS = 6000;
 /**
- * Bounds the memory of a lane. The limit on connections is not enough, because a caller can
+ * Bounds the memory of a waitlist. The limit on connections is not enough, because a caller can
  * pipeline its requests, or hang up and leave a request behind.
  */
 export const MAX_WAITING_JOBS = 20_000;
@@ -95,8 +95,8 @@ const createQueue = (maxDelayMs: number, rejectionShare: number): Queue => ({
 const getOldestAt = ({ jobs }: Queue): MonotonicTime =>
   jobs.peekFront()?.queuedAt ?? Number.POSITIVE_INFINITY;
 
-export class Lane {
-  /** The share of the time that the lane gets even while more important work waits, if any. */
+export class Waitlist {
+  /** The share of the time that the waitlist gets even while more important work waits, if any. */
   readonly minShare: TimeShare | null;
   /** The number of jobs that were rejected. */
   shed = 0;
@@ -118,14 +118,14 @@ export class Lane {
   #size = 0;
   /** The number of requests in the queue `short`. A job without `reject` is not a request. */
   #hurriedCallers = 0;
-  /** When the lane was last empty. */
+  /** When the waitlist was last empty. */
   #emptyAt: MonotonicTime = 0;
 
   constructor(minShare: number | null) {
     this.minShare = minShare === null ? null : new TimeShare(minShare);
   }
 
-  /** From this time on, the lane's minimum share lets it run before more important work. */
+  /** From this time on, the waitlist's minimum share lets it run before more important work. */
   get entitledAt(): MonotonicTime {
     return this.minShare?.availableAt ?? Number.POSITIVE_INFINITY;
   }
@@ -159,9 +159,9 @@ export class Lane {
     this.#onQueued(nowMs);
   }
 
-  /** Removes the job whose turn it is. The lane must not be empty. */
+  /** Removes the job whose turn it is. The waitlist must not be empty. */
   takeNext(): Job {
-    if (this.isEmpty) throw new Error('an empty lane has no next job');
+    if (this.isEmpty) throw new Error('an empty waitlist has no next job');
 
     let job = this.#resumed.pop();
     while (job === undefined) {
@@ -188,7 +188,7 @@ export class Lane {
     return { job, share: queue.rejections };
   }
 
-  /** How long the oldest job has waited, or 0 if the lane is empty. */
+  /** How long the oldest job has waited, or 0 if the waitlist is empty. */
   delayMs(nowMs: MonotonicTime): number {
     let oldestAt = this.#resumed[0]?.queuedAt ?? nowMs;
     for (const queue of this.#queues) oldestAt = Math.min(oldestAt, getOldestAt(queue));

@@ -1,7 +1,7 @@
 /*
  * The repair of a log. Suppose that servers A and B have committed entry 9, which C lacks, and then
  * B's disk loses the entry. If B now voted for C, the committed entry would be overwritten. To
- * prevent that, B keeps a *mark*: the last index and term that it may have acknowledged.
+ * prevent that, B keeps a *repair mark*: the last index and term that it may have acknowledged.
  *
  * A repair has three stages:
  *

@@ -1,8 +1,8 @@
 /*
  * The repair of a damaged directory. Suppose that a bit has flipped in entry 90 of a log that ends
  * at entry 100. The peers can send those entries again, but until they have, this server must not
- * vote. So the damaged data is dropped, and the head gets a *mark* that holds the old end of the
- * log (raft/repair.ts). The *head* is the record that says where the log and the state stand.
+ * vote. So the damaged data is dropped, and the head gets a *repair mark* that holds the old end of
+ * the log (raft/repair.ts). The *head* is the record that says where the log and the state stand.
  *
  *   what is damaged                           what is kept                          mark
  *   a log record up to the applied index      the state, and the log after it       no

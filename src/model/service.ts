@@ -657,8 +657,8 @@ function differsOnlyInSecrets(next: ServiceVersion, old: ServiceVersion): boolea
   return next.rotationOf === old.number && !hasOtherImage;
 }
 
-export type Place = Pick<InstancePlacement, 'nodeId' | 'zone'>;
-const ANYWHERE: Place = { nodeId: null, zone: null };
+export type Destination = Pick<InstancePlacement, 'nodeId' | 'zone'>;
+const ANYWHERE: Destination = { nodeId: null, zone: null };
 
 const HIGHEST_PRIORITY = 1000;
 /** A task stores the default queue as an empty string. */
@@ -671,7 +671,7 @@ const toStoredQueue = (queue: string): string => (queue === 'default' ? '' : que
 export function toInstanceSpec(
   { id: serviceId, queue, spreadBy, application = '' }: ServiceSettings,
   { template, tokenId }: Pick<ServiceVersion, 'template' | 'tokenId'>,
-  { nodeId, zone }: Place = ANYWHERE,
+  { nodeId, zone }: Destination = ANYWHERE,
   id = '' as TaskId,
 ): FullSpec {
   const spec = fromTemplate({ ...template.task, id });

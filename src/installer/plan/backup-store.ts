@@ -4,7 +4,7 @@ import {
   DEFAULT_REGION,
   DEFAULT_RETENTION,
   formatStore,
-  isSamePlace,
+  isSameLocation,
   type Retention,
   type StoreAddress,
 } from '../../model/backups/store.ts';
@@ -46,12 +46,12 @@ export function planStore(
 
   const isSame =
     current !== null &&
-    isSamePlace(change, current) &&
+    isSameLocation(change, current) &&
     change.region === current.region &&
     change.everyMs === current.everyMs &&
     Object.entries(change.keep).every(([name, n]) => current.keep[name as keyof Retention] === n);
   if (isSame && !takesCredentials) return null;
-  return { ...change, takesCredentials, needsKey: !isSamePlace(change, current ?? undefined) };
+  return { ...change, takesCredentials, needsKey: !isSameLocation(change, current ?? undefined) };
 }
 
 /**

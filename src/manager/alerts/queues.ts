@@ -231,7 +231,7 @@ function describeHeldGroup(replica: Replica, { name, bottleneck }: QueueView): s
  * failures, and not the ordering, are then the cause of the delay. They can be too few or too far
  * apart to raise `queueFailing`.
  */
-function describeFailingBlockers({ state }: Replica, { name, bottleneck }: QueueView): string {
+function describeFailingOccupants({ state }: Replica, { name, bottleneck }: QueueView): string {
   const queue = state.queues.byName.get(name);
   if (queue === undefined || bottleneck?.code !== 'ordered') return '';
 
@@ -252,10 +252,10 @@ function describeFailingBlockers({ state }: Replica, { name, bottleneck }: Queue
   const areMostFailing = 2 * failing > sampled;
   if (!areMostFailing) return '';
 
-  return ` ${nameBlockers(failing, sampled)} failing. See the errors with: ${shell`quorate failures --queue ${name}`}.`;
+  return ` ${nameOccupants(failing, sampled)} failing. See the errors with: ${shell`quorate failures --queue ${name}`}.`;
 }
 
-function nameBlockers(failing: number, sampled: number): string {
+function nameOccupants(failing: number, sampled: number): string {
   if (failing < sampled) return 'Most of the tasks that block the others are';
   if (sampled === 1) return 'The task that blocks the others is';
   return 'The tasks that block the others are';
@@ -272,7 +272,7 @@ function describeLate(replica: Replica, queue: QueueView, starvedBy: StarvedBy |
   const starvation = starvedBy === null ? '' : ` ${formatStarvation(starvedBy)}`;
   return createQueueAlert(
     'queueLate',
-    `Queue ${name} is late${cause}: ${tasks} for ${formatDuration(oldestDueAgeMs)}.${describeFailingBlockers(replica, queue)}${describeHeldGroup(replica, queue)}${starvation}`,
+    `Queue ${name} is late${cause}: ${tasks} for ${formatDuration(oldestDueAgeMs)}.${describeFailingOccupants(replica, queue)}${describeHeldGroup(replica, queue)}${starvation}`,
     name,
   );
 }

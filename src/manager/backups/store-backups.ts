@@ -19,7 +19,7 @@ import { describePruneFailure } from '../../backups/probe.ts';
 import { prune } from '../../backups/retention.ts';
 import { uploadData, writeManifest } from '../../backups/upload.ts';
 import { listDeclaredVolumes } from '../../cluster/queries/backups.ts';
-import { type BackupStore, isSamePlace, type StoredBackup } from '../../model/backups/store.ts';
+import { type BackupStore, isSameLocation, type StoredBackup } from '../../model/backups/store.ts';
 import type { ClusterTime, MonotonicTime } from '../../model/time.ts';
 import { formatTimeline } from '../../protocol/cluster-timeline.ts';
 import { atNextPeriod, type Timer } from '../../shared/clock.ts';
@@ -256,7 +256,7 @@ export class StoreBackups {
 
 /** Whether an upload that began with the settings `a` may continue under the settings `b`. */
 const isSameAccess = (a: BackupStore, b: BackupStore | undefined): boolean =>
-  isSamePlace(a, b) &&
+  isSameLocation(a, b) &&
   a.credentials?.secretAccessKey === b?.credentials?.secretAccessKey &&
   b?.isReadOnly === false;
 

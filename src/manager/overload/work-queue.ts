@@ -10,7 +10,7 @@
  * - `submit` (new tasks) runs last, but gets at least a thirtieth of the time.
  *
  * A job runs immediately if nothing is ahead of it and the slice has time left. Otherwise the job
- * waits in the waitlist of its class. waitlist.ts decides which job of a waitlist is next, and which jobs
+ * waits in the waitlist of its class. waitlist.ts decides which job is next, and which jobs
  * are rejected under overload.
  *
  * - A rejected job has not run, so its caller can safely repeat it. A job that has no `reject` is

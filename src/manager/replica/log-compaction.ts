@@ -7,30 +7,30 @@ import type { RecoveredState } from '../../../storage/storage.ts';
 export type AppliedLog = Pick<RecoveredState, 'base' | 'configurations' | 'logSizes'>;
 
 /** A position up to which the log can be compacted, once enough bytes have followed it. */
-interface Mark extends SnapshotMeta {
+interface CutPoint extends SnapshotMeta {
   /** The size of all entries up to this index. */
   readonly bytes: number;
 }
 
 /** The approximate size of an entry on disk without its data. */
 const ENTRY_OVERHEAD = 64;
-/** The retained part of the log has about this many marks. */
-const MARKS = 8;
+/** The retained part of the log has about this many cut points. */
+const CUT_POINTS = 8;
 /** The log may grow by this factor during a snapshot transfer, so that the peer can catch up. */
 const STREAMING_FACTOR = 4;
 
 /**
  * Decides how far to compact the log. The newest `retainedBytes` of applied entries are kept for
- * slow followers. With 64 MiB, for example, a mark is set after every 8 MiB, and the log is deleted
- * up to a mark once 64 MiB have followed that mark.
+ * slow followers. With 64 MiB, for example, a cut point is set after every 8 MiB, and the log is
+ * deleted up to a cut point once 64 MiB have followed that cut point.
  */
 export class LogCompaction {
   readonly #retainedBytes: number;
-  #marks = new Denque<Mark>();
+  #cutPoints = new Denque<CutPoint>();
   /** The size of all applied entries since `begin`, including those that were compacted. */
   #bytes = 0;
-  /** The value of `#bytes` at the newest mark. */
-  #markedBytes = 0;
+  /** The value of `#bytes` at the newest cut point. */
+  #bytesAtCutPoint = 0;
   /** The position of the latest compaction, which may not be on disk yet. */
   #compactedIndex = 0;
   #requested: SnapshotMeta | null = null;
@@ -41,11 +41,11 @@ export class LogCompaction {
 
   /** Starts counting afresh, as if the log were empty and began after `applied`. */
   begin(applied: SnapshotMeta): void {
-    this.#marks = new Denque();
+    this.#cutPoints = new Denque();
     this.#bytes = 0;
-    this.#markedBytes = 0;
+    this.#bytesAtCutPoint = 0;
     this.#compactedIndex = applied.index;
-    this.#marks.push({ ...applied, bytes: 0 });
+    this.#cutPoints.push({ ...applied, bytes: 0 });
   }
 
   /** Starts with the log on disk, so that the limit holds however often the manager restarts. */
@@ -54,7 +54,7 @@ export class LogCompaction {
     for (const { index, term, dataBytes } of logSizes) {
       this.#bytes = dataBytes + (index - base.index) * ENTRY_OVERHEAD;
       const { configuration } = configurations.findLast((change) => change.index <= index) ?? base;
-      this.#markIfDue(index, term, configuration);
+      this.#addCutPointIfDue(index, term, configuration);
     }
   }
 
@@ -65,27 +65,31 @@ export class LogCompaction {
 
   applied(entry: Entry, configuration: Configuration): void {
     this.#bytes += entry.data.length + ENTRY_OVERHEAD;
-    this.#markIfDue(entry.index, entry.term, configuration);
+    this.#addCutPointIfDue(entry.index, entry.term, configuration);
   }
 
-  #markIfDue(index: LogIndex, term: Term, configuration: Configuration): void {
-    if (this.#bytes - this.#markedBytes < this.#retainedBytes / MARKS) return;
-    this.#markedBytes = this.#bytes;
-    this.#marks.push({ index, term, bytes: this.#bytes, configuration });
+  #addCutPointIfDue(index: LogIndex, term: Term, configuration: Configuration): void {
+    if (this.#bytes - this.#bytesAtCutPoint < this.#retainedBytes / CUT_POINTS) return;
+    this.#bytesAtCutPoint = this.#bytes;
+    this.#cutPoints.push({ index, term, bytes: this.#bytes, configuration });
   }
 
   /**
-   * Returns the position up to which the log should be compacted now, and forgets the marks up to
-   * there. Returns null if nothing is due. The position is never beyond `durable`, which is the
+   * Returns the position up to which the log should be compacted now, and forgets the cut points up
+   * to there. Returns null if nothing is due. The position is never beyond `durable`, which is the
    * position of the persisted state. `streaming` says whether a snapshot is being sent.
    */
   due(durable: SnapshotMeta, streaming: boolean): SnapshotMeta | null {
     const keptBytes = streaming ? this.#retainedBytes * STREAMING_FACTOR : this.#retainedBytes;
-    let found: Mark | null = null;
-    for (let head = this.#marks.peekFront(); head !== undefined; head = this.#marks.peekFront()) {
+    let found: CutPoint | null = null;
+    for (
+      let head = this.#cutPoints.peekFront();
+      head !== undefined;
+      head = this.#cutPoints.peekFront()
+    ) {
       if (this.#bytes - head.bytes < keptBytes || head.index > durable.index) break;
       found = head;
-      this.#marks.shift();
+      this.#cutPoints.shift();
     }
 
     const requested = streaming ? null : this.#requested;

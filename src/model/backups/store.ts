@@ -153,7 +153,7 @@ export interface BackupStore extends StoreSettings {
   readonly sinceAt: ClusterTime;
 }
 
-export const isSamePlace = (
+export const isSameLocation = (
   a: Pick<StoreAddress, 'to' | 'endpoint'>,
   b: typeof a | undefined,
 ): boolean => a.to === b?.to && a.endpoint === b.endpoint;

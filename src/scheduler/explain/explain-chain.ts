@@ -125,7 +125,7 @@ function findNext({ tasks, uniqueKeys }: ClusterState, node: GraphNode): TaskId 
   const { edges, parent, workflow } = node;
   if (workflow?.record.stop != null) return pickMember(workflow.members);
   if (node.open > 0) return edges.find(isOpenEdge)?.target.id;
-  if (node.waitsForKey) return uniqueKeys.getBlocker(tasks.get(node.id) as Task) ?? undefined;
+  if (node.waitsForKey) return uniqueKeys.getPredecessor(tasks.get(node.id) as Task) ?? undefined;
   if (parent?.isOpen === false) return parent.record.id;
   // The retry of a workflow visits its members in order, and may be waiting for one of them.
   const retry = waitsForRetry(node) ? parent?.record.retry : workflow?.record.retry;

@@ -75,7 +75,7 @@ function describeWaits(state: ClusterState, task: TaskEntry, { time }: ExplainCo
   if (task.queued === 'delayed')
     sentences.push(`It waits until ${time(dueAt(task))} (${describeDelay(task)}).`);
 
-  const keyHolder = state.uniqueKeys.getBlocker(task);
+  const keyHolder = state.uniqueKeys.getPredecessor(task);
   if (keyHolder !== null) {
     const reason = isScheduleKey(task.own.unique?.key, task.options.scheduleId)
       ? 'the runs of its schedule must not overlap'

@@ -426,7 +426,7 @@ export class TaskOrder {
     const { entry } = queue;
     queue.allowed--;
     group.allowed--;
-    if (reason === 'largeTask') queue.rivals?.limit.keepPlace();
+    if (reason === 'largeTask') queue.rivals?.limit.setOneAside();
     else queue.rivals?.limit.charge();
 
     // If groups compete for the queue's limit, another start in this group would use up the turn

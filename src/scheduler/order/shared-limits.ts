@@ -109,8 +109,8 @@ export class SharedLimit {
     this.#byRate--;
   }
 
-  /** Sets aside one place under the concurrency, and leaves the rate to the other queues. */
-  keepPlace(): void {
+  /** Sets aside one unit of the concurrency, and leaves the rate to the other queues. */
+  setOneAside(): void {
     this.#byConcurrency--;
   }
 

@@ -31,8 +31,8 @@ import { fitsLoad } from '../../cluster/state/nodes/placement.ts';
 import type { NodeEntry } from '../../cluster/state/state.ts';
 import type { NodeId } from '../../model/ids.ts';
 import {
+  type Destination,
   mustRunAlone,
-  type Place,
   type Service,
   type ServiceVersion,
   toInstanceSpec,
@@ -115,12 +115,12 @@ export function keepOldVersion(plan: Plan, old: ServiceVersion, replicas: Replic
   const inBackoff = Math.min(failed.length - restartable.length, missing);
 
   const count = Math.min(missing - inBackoff, plan.maxStarts - plan.starts.length);
-  const places = count > 0 ? placeSuccessors(plan, old, replicas, loads, count) : [];
+  const destinations = count > 0 ? placeSuccessors(plan, old, replicas, loads, count) : [];
   const restartCounts = restartable.map(({ instance }) => instance.restarts + 1);
-  for (const place of places)
-    plan.starts.push({ ...place, version: old.number, restarts: restartCounts.pop() ?? 0 });
+  for (const destination of destinations)
+    plan.starts.push({ ...destination, version: old.number, restarts: restartCounts.pop() ?? 0 });
 
-  return { kept, started: places.length, inBackoff };
+  return { kept, started: destinations.length, inBackoff };
 }
 
 /**
@@ -145,7 +145,7 @@ function placeSuccessors(
   replicas: Replicas,
   loads: Loads,
   count: number,
-): Place[] {
+): Destination[] {
   const spec = toInstanceSpec(plan.service, old);
   const nodes = listNodes(plan, old, replicas);
   const active = plan.active(replicas.instances);
@@ -153,19 +153,22 @@ function placeSuccessors(
   fitInstances(nodes, spec, loads, pending.length);
 
   const spread = createSpread(plan, active, old);
-  const places: Place[] = [];
-  while (places.length < count) {
+  const destinations: Destination[] = [];
+  while (destinations.length < count) {
     spread.nodes = nodes.filter((node) =>
       fitsLoad(node, spec, must(loads.get(node), 'fitInstances has measured each node')),
     );
     if (spread.nodes.length === 0) break;
 
-    const place = replicas.nodeId === undefined ? spread.place(new Set()) : spread.pin(new Set());
-    const possible = spread.nodes.filter(({ id }) => place.nodeId === null || id === place.nodeId);
+    const destination =
+      replicas.nodeId === undefined ? spread.place(new Set()) : spread.pin(new Set());
+    const possible = spread.nodes.filter(
+      ({ id }) => destination.nodeId === null || id === destination.nodeId,
+    );
     fitInstances(possible, spec, loads, 1);
-    places.push(place);
+    destinations.push(destination);
   }
-  return places;
+  return destinations;
 }
 
 function listNodes(plan: Plan, version: ServiceVersion, { nodeId }: Replicas): NodeEntry[] {

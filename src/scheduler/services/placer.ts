@@ -19,9 +19,9 @@ import { findStartBlocker } from '../../cluster/state/queues/start-blockers.ts';
 import type { TaskEntry } from '../../cluster/state/state.ts';
 import type { NodeId } from '../../model/ids.ts';
 import {
+  type Destination,
   getDataNodeIds,
   isSingleWriter,
-  type Place,
   type ServiceVersion,
 } from '../../model/service.ts';
 import { PATIENCE_MS } from './facts.ts';
@@ -75,7 +75,11 @@ export class Placer {
   }
 
   /** Places up to `wanted` instances, so that they are spread evenly together with `existing`. */
-  place(version: ServiceVersion, wanted: number, existing: readonly ObservedInstance[]): Place[] {
+  place(
+    version: ServiceVersion,
+    wanted: number,
+    existing: readonly ObservedInstance[],
+  ): Destination[] {
     const plan = this.#plan;
     const count = Math.min(wanted, plan.maxStarts);
     const spread = createSpread(plan, existing, version);
@@ -116,18 +120,18 @@ export class Placer {
     return !mayBePinnedAgain || this.#hasAlternative(version, zone);
   }
 
-  #placeOrdinary(version: ServiceVersion, count: number, spread: Spread): Place[] {
+  #placeOrdinary(version: ServiceVersion, count: number, spread: Spread): Destination[] {
     // If there is a choice of nodes, an instance with a static port is not pinned, so that it can
     // take the first node that has room.
     const mustPin = hasStaticPort(version) && spread.feasibleNodes.length <= count;
 
-    const places = this.#takeVacant(version, count, spread);
-    while (places.length < count)
-      places.push(mustPin ? spread.pin(this.#avoided) : spread.place(this.#avoided));
-    return places;
+    const destinations = this.#takeVacant(version, count, spread);
+    while (destinations.length < count)
+      destinations.push(mustPin ? spread.pin(this.#avoided) : spread.place(this.#avoided));
+    return destinations;
   }
 
-  #placeSingleWriters(version: ServiceVersion, count: number, spread: Spread): Place[] {
+  #placeSingleWriters(version: ServiceVersion, count: number, spread: Spread): Destination[] {
     const plan = this.#plan;
     const dataNodeIds = getDataNodeIds(plan.service, version);
 
@@ -137,7 +141,7 @@ export class Placer {
         observed.state === 'failed' && plan.isCurrent(observed) && !plan.isBackoffOver(observed),
     );
     const busyNodeIds = new Set(toNodeIds([...plan.live(), ...inBackoff]));
-    const returning: Place[] = [];
+    const returning: Destination[] = [];
     for (const nodeId of dataNodeIds.slice(0, this.#replicas)) {
       if (returning.length >= count || busyNodeIds.has(nodeId)) continue;
       if (plan.room(version).nodes.has(nodeId)) returning.push({ nodeId, zone: null });
@@ -152,26 +156,26 @@ export class Placer {
   }
 
   /** Pins up to `count` instances, each to a node that has no other instance of the service. */
-  #pinToUnusedNodes(count: number, spread: Spread): Place[] {
+  #pinToUnusedNodes(count: number, spread: Spread): Destination[] {
     spread.exclude(new Set(toNodeIds(this.#plan.live())));
 
-    const places: Place[] = [];
-    while (places.length < count && spread.nodes.length > 0) {
-      const place = spread.pin(this.#avoided);
-      places.push(place);
-      spread.exclude(new Set([place.nodeId]));
+    const destinations: Destination[] = [];
+    while (destinations.length < count && spread.nodes.length > 0) {
+      const destination = spread.pin(this.#avoided);
+      destinations.push(destination);
+      spread.exclude(new Set([destination.nodeId]));
     }
-    return places;
+    return destinations;
   }
 
   /** Picks up to `max` vacant places. An extra instance during an update gets no such place. */
-  #takeVacant(version: ServiceVersion, max: number, spread: Spread): Place[] {
+  #takeVacant(version: ServiceVersion, max: number, spread: Spread): Destination[] {
     const plan = this.#plan;
     const staying = plan.active().filter((observed) => !plan.mustLeaveNode(observed));
     const count = Math.min(max, this.#replicas - staying.length);
     const isFreeToMove = this.#isFreeToMove(version);
 
-    const taken: Place[] = [];
+    const taken: Destination[] = [];
     for (const { nodeId } of plan.service.places ?? []) {
       const blocking = this.#instancesOn(nodeId).filter((observed) =>
         this.#blocksPlace(observed, version),

@@ -38,7 +38,7 @@
 
 import { type ObservedInstance, wasStable } from '../../cluster/queries/services/services.ts';
 import type { NodeId } from '../../model/ids.ts';
-import { isBoundToData, type Place, type ServiceVersion } from '../../model/service.ts';
+import { type Destination, isBoundToData, type ServiceVersion } from '../../model/service.ts';
 import {
   findVersionToKeep,
   hasServed,
@@ -239,14 +239,14 @@ class ReplicatedPlanner {
     const count = Math.min(missing, allowed);
     if (count <= 0 || this.#mayCollide()) return;
 
-    const places = this.#placer.place(plan.version, count, kept);
-    const restarted = restartable.slice(0, places.length);
+    const destinations = this.#placer.place(plan.version, count, kept);
+    const restarted = restartable.slice(0, destinations.length);
     for (const { instance } of restarted) plan.forgotten.add(instance.id);
 
     // The successor of a failing or unhealthy instance is restart number 1. The successor of a
     // misplaced instance keeps the count, because nothing has failed.
     const firstRestarts = failing.length - inCrashLoop + (this.#unhealthy === undefined ? 0 : 1);
-    this.#start(plan.version, places, [
+    this.#start(plan.version, destinations, [
       ...new Array<number>(firstRestarts).fill(1),
       ...misplaced.map(({ instance }) => instance.restarts),
       ...restarted.map(({ instance }) => instance.restarts + 1),
@@ -255,12 +255,16 @@ class ReplicatedPlanner {
 
   /**
    * Starts an instance in each place. A replacement continues its predecessor's count of restarts,
-   * so that the backoff grows. If there are too few places, the last `restartCounts` win.
+   * so that the backoff grows. If there are too few destinations, the last `restartCounts` win.
    */
-  #start(version: ServiceVersion, places: readonly Place[], restartCounts: number[]): void {
-    for (const place of places) {
+  #start(
+    version: ServiceVersion,
+    destinations: readonly Destination[],
+    restartCounts: number[],
+  ): void {
+    for (const destination of destinations) {
       const restarts = restartCounts.pop() ?? 0;
-      this.#plan.starts.push({ ...place, version: version.number, restarts });
+      this.#plan.starts.push({ ...destination, version: version.number, restarts });
     }
   }
 

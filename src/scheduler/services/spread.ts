@@ -23,7 +23,7 @@ import {
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.ts';
 import type { NodeId } from '../../model/ids.ts';
 import {
-  type Place,
+  type Destination,
   type Service,
   type ServiceVersion,
   toInstanceSpec,
@@ -146,7 +146,7 @@ export class Spread {
   }
 
   /** Places an instance. If no node has room, picks only the least crowded zone to wait in. */
-  place(avoided: ReadonlySet<NodeId | null>): Place {
+  place(avoided: ReadonlySet<NodeId | null>): Destination {
     const node = this.findNode(avoided);
     if (node !== null) return this.#placeOn(node);
 
@@ -170,7 +170,7 @@ export class Spread {
    * instance is pinned to a node and waits there. Otherwise the scheduler could put it beside
    * another writer.
    */
-  pin(avoided: ReadonlySet<NodeId | null>): Place {
+  pin(avoided: ReadonlySet<NodeId | null>): Destination {
     const node = this.findNode(avoided);
     if (node !== null) return this.#placeOn(node);
 
@@ -181,7 +181,7 @@ export class Spread {
     return this.#placeOn(feasible ?? (nodes[0] as NodeEntry));
   }
 
-  #placeOn(node: NodeEntry): Place {
+  #placeOn(node: NodeEntry): Destination {
     const load = copyLoad(node, this.#context.loads.get(node));
     addUsage(load, this.#spec, 1);
     this.#context.loads.set(node, load);

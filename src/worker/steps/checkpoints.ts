@@ -1,14 +1,14 @@
 /**
  * The checkpoints of a task, as one run of its handler sees them. A checkpoint is a named value
  * that survives the attempt. Only its latest value is stored, together with `seen`: the handler's
- * *place* in its history (replay.ts) at the time of the write.
+ * *position* in its history (replay.ts) at the time of the write.
  *
  * Code inside a step is never replayed, and simply uses the latest value. Code outside the steps
  * runs again in every replay, and must take the same path each time. It follows three rules:
  *
  * 1. A read is recorded in the history, and the same read in a replay gets the recorded value.
  *    If the first run read 3 and then set 4, the replay must still read 3.
- * 2. A write is dropped if an earlier run has made the same write, or one from a later place.
+ * 2. A write is dropped if an earlier run has made the same write, or one from a later position.
  *    Otherwise a replay would move the checkpoint backwards.
  * 3. A *cursor* is the exception to rule 1. No step records the work of the following loop, so a
  *    later run must read the latest value to continue where the loop was:
@@ -18,9 +18,9 @@
  *        await setCheckpoint('page', page + 1);
  *      }
  *
- *    A checkpoint becomes a cursor when it is read, and then set repeatedly at the same place, with
- *    other awaits in between. When it is set from another place, the loop is over, and the loop's
- *    last value becomes the recorded value of the read.
+ *    A checkpoint becomes a cursor when it is read, and then set repeatedly at the same position,
+ *    with other awaits in between. When it is set from another position, the loop is over, and the
+ *    loop's last value becomes the recorded value of the read.
  */
 import { isDeepStrictEqual } from 'node:util';
 import type { CheckpointValue, ChunkMark } from '../../model/steps/history.ts';
@@ -40,7 +40,7 @@ interface Read {
   /** The reads of each checkpoint are numbered from 0, and have the same numbers in every run. */
   readonly number: number;
   readonly seen: number;
-  /** How often the handler has since set the checkpoint at the same place, after another await. */
+  /** How often the handler has since set the checkpoint at that position, after another await. */
   loopWrites: number;
 }
 
@@ -106,13 +106,13 @@ export class Checkpoints {
     if (chunkMark.length >= earlierLength) this.#marks.set(chunkMark.emitter, chunkMark);
   }
 
-  /** Returns the value to write, with a place after everything that the handler has done so far. */
+  /** Returns the value to write, positioned after everything that the handler has done so far. */
   setInStep(value: NewValue, seen: number): CheckpointValue {
     return this.#store({ ...value, seen: seen + 1 });
   }
 
   getOutsideSteps(name: string, seen: number): Payload {
-    // While the handler stays at one place, it keeps seeing what it has last read or set there.
+    // While the handler stays at one position, it keeps seeing what it has last read or set there.
     const view = this.#handlerView.get(name);
     if (view?.seen === seen) return view.payload;
 
@@ -132,7 +132,7 @@ export class Checkpoints {
     const recorded = this.#recordedReads.get(name)?.[number];
     if (recorded !== undefined) return recorded;
 
-    // No run has made this read before. If possible, it must not get a value from a later place.
+    // No run has made this read before. If possible, it must not get a value from a later position.
     const view = this.#handlerView.get(name);
     const keepsView = view !== undefined && this.#isEarlierRunAhead(name, seen);
     const payload = keepsView ? view.payload : this.getLatest(name);

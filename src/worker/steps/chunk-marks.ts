@@ -1,7 +1,7 @@
 /*
  * Suppose that a try reads a checkpoint, emits a page, sets the checkpoint without `keepChunks`, and
- * throws. Its retry may skip that page. So the checkpoint gets a *mark*, from which the retry can
- * tell whether it has emitted the page again (try-stream.ts).
+ * throws. Its retry may skip that page. So the checkpoint gets a *chunk mark*, from which the retry
+ * can tell whether it has emitted the page again (try-stream.ts).
  *
  * A mark covers only the chunks that follow the first read of a checkpoint. An earlier chunk, such as
  * a greeting, cannot depend on a checkpoint, and may well have another text in each try.

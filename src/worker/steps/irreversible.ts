@@ -39,11 +39,11 @@ export function mayRunWithoutUndo({ key, isCancellable }: Call, { calls }: Repla
 }
 
 /**
- * Undos run in the reverse order of these places. An irreversible step that has not succeeded comes
+ * Undos run in the reverse order of these ranks. An irreversible step that has not succeeded comes
  * first, so that its `undo` can prevent the other undos, even those of steps that began after its
  * failure, because a slow parallel branch cannot be told from a `catch` block.
  */
-export function getUndoPlace(name: string, undoable: Undoable, { calls }: Replay): number {
+export function getUndoRank(name: string, undoable: Undoable, { calls }: Replay): number {
   const comesFirst = undoable.isIrreversible && !hasSucceeded(calls.get(toKey(name)));
   return comesFirst ? MAX_ENTRIES + undoable.index : undoable.index;
 }

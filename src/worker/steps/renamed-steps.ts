@@ -3,9 +3,10 @@
  * matched by name, so `pay` would charge the card again. A replay cannot tell that from a deploy that
  * has inserted `pay` before `charge`, so the author must mark an inserted step with `added`.
  *
- * The history's outcomes form a sequence, and the handler has a *place* in it, which is just behind
- * the latest outcome that it has got. A new step is a mismatch if the next outcome at the place of its
- * call belongs to a step that ran alone, and that the handler does not call. These changes pass:
+ * The history's outcomes form a sequence, and the handler has a position in it, which is just
+ * behind the latest outcome that it has got. A new step is a mismatch if the next outcome at the
+ * position of its call belongs to a step that ran alone, and that the handler does not call. These
+ * changes pass:
  *
  * - The handler skips or reorders finished steps, because an answer moves it past those before.
  * - A new step comes beside or before a wait, or among steps that ran in parallel, whose order can
@@ -13,11 +14,12 @@
  * - The history ends with steps that may only have reacted to an error (failed-runs.ts).
  *
  * An inserted call is stored behind the outcomes that it precedes, so its answer does not move the
- * place. Otherwise an insertion would hide all the renames of the same deploy. For the same reason, a
- * new wait in the place of a finished wait counts as its replacement.
+ * position. Otherwise an insertion would hide all the renames of the same deploy. For the same
+ * reason, a new wait in the place of a finished wait counts as its replacement.
  *
  * An irreversible step runs alone even if it is called beside other steps (solo-steps.ts). It is
- * stored behind those steps, so a new irreversible step is checked again whenever the place moves.
+ * stored behind those steps, so a new irreversible step is checked again whenever the position
+ * moves.
  *
  * The managers postpone a task with such a mismatch (cluster/commands/steps/renamed-steps.ts).
  */
@@ -41,10 +43,10 @@ export class RenamedSteps {
   readonly failedRuns: FailedRuns;
   readonly #replay: Replay;
   readonly #calledNames: ReadonlySet<string>;
-  /** The outcomes of earlier runs from the handler's place on. The next one comes last. */
+  /** The outcomes of earlier runs from the handler's position on. The next one comes last. */
   readonly #ahead: Finished[];
   readonly #answered = new Set<StoredCall>();
-  /** Whether an inserted call has been answered at the handler's place. */
+  /** Whether an inserted call has been answered at the handler's position. */
   #followsInsertion = false;
   #suspects: Mismatch[] = [];
   readonly #openSteps = new Set<Call>();
@@ -84,7 +86,7 @@ export class RenamedSteps {
     }
 
     const [solo] = this.#newSolos;
-    if (solo !== undefined && this.#isSolo(this.#findNext())) this.#checkPlace(solo);
+    if (solo !== undefined && this.#isSolo(this.#findNext())) this.#checkPosition(solo);
   }
 
   /** The call has got its outcome, or the cancel has rejected it. */
@@ -93,7 +95,7 @@ export class RenamedSteps {
     this.#newSolos.delete(call);
   }
 
-  /** Moves the handler's place past this index. */
+  /** Moves the handler's position past this index. */
   skipTo(index: number): void {
     while ((this.#findNext()?.outcome.index ?? Number.POSITIVE_INFINITY) <= index)
       this.#ahead.pop();
@@ -113,10 +115,10 @@ export class RenamedSteps {
     const { calls, withdrawnSteps } = this.#replay;
     if (calls.has(call.key) || withdrawnSteps.has(call.name) || call.isAdded) return;
     if (call.runsAlone) this.#newSolos.add(call);
-    this.#checkPlace(call);
+    this.#checkPosition(call);
   }
 
-  #checkPlace(call: Call): void {
+  #checkPosition(call: Call): void {
     const next = this.#findNext();
     if (next === undefined) return;
 

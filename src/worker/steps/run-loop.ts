@@ -187,7 +187,8 @@ export class RunLoop {
    * Writes notes into the task's history at the end of the run. The next run executes the handler
    * from its first line, and the notes tell it what the other entries do not show:
    *
-   * - `logged`: the handler has logged up to this place, so those lines must not be printed again.
+   * - `logged`: the handler has logged up to this position, so those lines must not be printed
+   *   again.
    * - `restart`: the handler has failed outside its steps, so it must read its checkpoints anew.
    * - `threwAfter`: the handler has thrown after these steps, so its next run may not call them.
    * - `idle`: every step that has begun has a stored outcome, so a cancel may skip all other steps.

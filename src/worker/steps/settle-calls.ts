@@ -62,7 +62,7 @@ export class Answers {
     this.#replayedThrough = replay.seen;
   }
 
-  /** The handler's place in its history. It has not been given any entry from this index on. */
+  /** The handler's position in its history. It has not been given any entry from this index on. */
   get seen(): number {
     return this.#seen;
   }

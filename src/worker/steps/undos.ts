@@ -29,7 +29,7 @@ import {
 import { type Call, createAnswer, type HandlerEnd, type StepsHost, toStepKey } from './calls.ts';
 import {
   findOpenUndo,
-  getUndoPlace,
+  getUndoRank,
   hasSucceeded,
   lacksOwnUndo,
   mayRunWithoutUndo,
@@ -346,7 +346,7 @@ export class Undos {
     const { undoable, calls } = this.#replay;
     let next: { name: string; index: number } | null = null;
     for (const [name, step] of undoable) {
-      const index = getUndoPlace(name, step, this.#replay);
+      const index = getUndoRank(name, step, this.#replay);
       const isLater = next === null || index > next.index;
       const isDue = isLater && !hasSucceeded(calls.get(step.undoKey));
       if (isDue && accepts(name)) next = { name, index };

@@ -311,7 +311,7 @@ function checkTasks(state: ClusterState): void {
       );
       invariant(
         state.graph.nodes.get(id)?.isUnsettled === true ||
-          (state.uniqueKeys.getBlocker(task) !== null || state.graph.holds(task)
+          (state.uniqueKeys.getPredecessor(task) !== null || state.graph.holds(task)
             ? task.queued === 'blocked'
             : isInItsQueue(state, task)),
         'a pending task is in the right queue, or waits for another to end',

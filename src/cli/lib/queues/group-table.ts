@@ -12,7 +12,7 @@ const formatRunning = ({ id, since }: GroupView['runningTasks'][number]): string
   `${id} (for ${formatDuration(clusterNowMs() - since)})`;
 
 /** The task that the others wait for, or else the one that has been running for longest. */
-function formatBlocker({ bottleneck, runningTasks, running: count }: GroupView): string {
+function formatOccupants({ bottleneck, runningTasks, running: count }: GroupView): string {
   const id = bottleneck?.taskId ?? runningTasks[0]?.id;
   const running = runningTasks.find((task) => task.id === id);
   if (running === undefined) return id ?? '-';
@@ -27,7 +27,7 @@ export const formatGroups = (groups: readonly GroupView[]): string =>
     numberColumn('RETRYING', ({ retrying }) => formatCount(retrying)),
     numberColumn('OLDEST', formatOldest),
     column('HELD BACK BY', ({ bottleneck }) => bottleneck?.detail ?? '-', { shrinks: true }),
-    column('OCCUPIED BY', formatBlocker),
+    column('OCCUPIED BY', formatOccupants),
   ]);
 
 function formatState({ pausedAt, bottleneck }: GroupView): string {

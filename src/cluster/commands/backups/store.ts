@@ -2,7 +2,7 @@
  * The store for backups is part of the record of tokens and keys. An independent copy of a cluster
  * is restored without that record, so the copy starts without the store and its credentials.
  */
-import { type BackupStore, isSamePlace } from '../../../model/backups/store.ts';
+import { type BackupStore, isSameLocation } from '../../../model/backups/store.ts';
 import type { CommandOf, Outcome } from '../../../model/command.ts';
 import type { ApplyContext } from '../../state/state.ts';
 
@@ -26,7 +26,7 @@ export function setBackupStore(
   access.recoveryKey ??= publicKey;
   // The last backup still counts if the location is the same. `sinceAt` is when that backup began
   // or, without a backup, since when a backup has been due.
-  const before = isSamePlace(settings, access.backupStore) ? access.backupStore : undefined;
+  const before = isSameLocation(settings, access.backupStore) ? access.backupStore : undefined;
   return putStore(context, {
     ...settings,
     last: before?.last ?? null,
@@ -39,7 +39,7 @@ export function recordBackup(
   { place, backup, startedAt }: CommandOf<'recordBackup'>,
 ): Outcome {
   const store = context.state.access.backupStore;
-  if (store === undefined || !isSamePlace(place, store))
+  if (store === undefined || !isSameLocation(place, store))
     return { code: 'stale', reason: 'the store was changed during the backup' };
   return putStore(context, { ...store, last: backup, sinceAt: startedAt });
 }

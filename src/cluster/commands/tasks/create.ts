@@ -92,7 +92,7 @@ export function setKeyClaim(
   changeLinks(context, task, { lacksKey: isClaimed ? undefined : true, joined: undefined });
   uniqueKeys.acquire(task);
   uniqueKeys.recordClaim(task, state.queuedSeq);
-  state.graph.onPending(task, uniqueKeys.getBlocker(task) !== null);
+  state.graph.onPending(task, uniqueKeys.getPredecessor(task) !== null);
 }
 
 /** An unused id for a task that the cluster creates itself, such as `web:17` for an instance. */

@@ -251,7 +251,7 @@ export function stopWorkflow(context: ApplyContext, task: TaskEntry, wanted: Sto
 
   // Leave the wait for the unique key now: only one task can wait for a key, and another may be
   // submitted before this workflow has finished.
-  if (uniqueKeys.getBlocker(task) !== null) setKeyClaim(context, task, { isClaimed: false });
+  if (uniqueKeys.getPredecessor(task) !== null) setKeyClaim(context, task, { isClaimed: false });
   // An array that only stops to share the outcome of its key's holder is not being cancelled.
   changeTask(context, task, { cancelRequested: wanted.shares === undefined });
   state.recorder.recordTask(task);

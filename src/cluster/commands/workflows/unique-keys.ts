@@ -103,8 +103,8 @@ function waitForRival(context: ApplyContext, task: TaskEntry, rival: Rival): num
     task.options.kind === 'workflow' ||
     listOpenChildren(context.state, context.state.tasks.get(rival.holderId) as Task).length > 0;
   const isKept = onConflict === 'ignore' || (onConflict === 'coalesce' && hasMembers);
-  const blockerIds = isKept ? [rival.holderId, rival.taskId] : [];
-  const awaited = findAwaited(context.state, blockerIds);
+  const predecessorIds = isKept ? [rival.holderId, rival.taskId] : [];
+  const awaited = findAwaited(context.state, predecessorIds);
 
   // `awaited` has everything that the holder waits for, and is null if that is too much to search.
   const mayDeadlock = awaited === null || awaited.ends.has(task.id) || awaited.parents.has(task.id);

@@ -31,7 +31,7 @@ export function findAwaited(state: ClusterState, ids: TaskId[]) {
     for (const { target } of node?.edges ?? []) reach(target.id);
     // A task may share the outcome of its unique key's holder, or wait for that holder to end.
     reach(node?.joined?.target.id);
-    reach(task && uniqueKeys.getBlocker(task));
+    reach(task && uniqueKeys.getPredecessor(task));
     if (task !== undefined && isInOrderedGroup(queues, task)) reach(task.previous?.id);
     const parent = node?.parent?.node;
     if (parent == null || parents.has(parent.id)) return;

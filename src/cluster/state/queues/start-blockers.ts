@@ -58,7 +58,7 @@ export function findStartBlocker(
   task: TaskEntry,
   nowMs: ClusterTime,
 ): StartBlocker | null {
-  const keyHolder = state.uniqueKeys.getBlocker(task);
+  const keyHolder = state.uniqueKeys.getPredecessor(task);
   if (keyHolder !== null) return blockedByTask(keyHolder, 'dependency');
   if (state.graph.holds(task)) return blockedBy('dependency');
   if (dueAt(task) > nowMs) return blockedBy(delayReason(task), null, dueAt(task));

@@ -4,7 +4,7 @@
  * merged.
  *
  * A *scheduling class* has the tasks with the same requirements. Its tasks with a group wait in one
- * *lane* for each group. A task's *place* is its position among the tasks of its priority.
+ * *lane* for each group.
  */
 
 import { placeOf, type Task } from '../../../model/task.ts';

@@ -90,7 +90,7 @@ export const scopedKey = (requirements: Requirements, key: string): string =>
 const soonerFirst = (a: RetainedKey, b: RetainedKey): boolean =>
   a.expiresAt < b.expiresAt || (a.expiresAt === b.expiresAt && a.queuedSeq < b.queuedSeq);
 
-interface Blockers {
+interface QueueingState {
   readonly queues: Queues;
   readonly uniqueKeys: UniqueKeys;
   readonly graph: TaskGraph;
@@ -100,14 +100,17 @@ interface Blockers {
 /**
  * Enqueues a task unless it waits for its key or for other tasks. Returns whether it is placeable.
  */
-export function enqueueUnlessBlocked(state: Blockers, task: TaskEntry): boolean {
+export function enqueueUnlessBlocked(state: QueueingState, task: TaskEntry): boolean {
   if (task.own.links !== null)
-    state.graph.onPending(task, state.uniqueKeys.getBlocker(task) !== null);
+    state.graph.onPending(task, state.uniqueKeys.getPredecessor(task) !== null);
   return enqueueIfFree(state, task);
 }
 
-function enqueueIfFree({ queues, uniqueKeys, graph, nowMs }: Blockers, task: TaskEntry): boolean {
-  if (uniqueKeys.getBlocker(task) !== null || graph.holds(task)) {
+function enqueueIfFree(
+  { queues, uniqueKeys, graph, nowMs }: QueueingState,
+  task: TaskEntry,
+): boolean {
+  if (uniqueKeys.getPredecessor(task) !== null || graph.holds(task)) {
     task.queued = 'blocked';
     return false;
   }
@@ -126,7 +129,7 @@ const MAX_SETTLED = 5000;
  * changed. Returns whether one of those tasks is placeable.
  */
 export function settleLinkedTasks(
-  state: Blockers & { readonly tasks: { get(id: TaskId): TaskEntry | undefined } },
+  state: QueueingState & { readonly tasks: { get(id: TaskId): TaskEntry | undefined } },
   max = MAX_SETTLED,
 ): boolean {
   const { graph, tasks, queues } = state;
@@ -182,7 +185,7 @@ export class UniqueKeys {
   }
 
   /** The task that must end before this one may run, or null. */
-  getBlocker(task: Task): TaskId | null {
+  getPredecessor(task: Task): TaskId | null {
     if (task.own.unique === null) return null;
     const holder = this.#holders.get(scopedKey(task, task.own.unique.key));
     return holder?.waiter?.taskId === task.id ? holder.taskId : null;

@@ -4,12 +4,13 @@
  * Suppose that a handler without a timeout waits for a response that never comes. One attempt after
  * another hangs, until those attempts occupy every slot. Nothing fails, and the backlog grows.
  *
- * - A task that is due but cannot start has *blockers*. These are the running attempts that use up
+ * - A task that is due but cannot start waits for *occupants*: the running attempts that use up
  *   the concurrency of the task's queue or group, or that use the room which the task needs.
  * - An attempt is *hung* if it has shown no progress for too long. `StallWatch` decides that.
- * - A queue is *stalled* if one of its tasks has blockers, and all of those blockers are hung.
+ * - A queue is *stalled* if one of its tasks waits for occupants, and all of those occupants are
+ *   hung.
  *
- * If a blocker ends, a new attempt takes its place, and a new attempt is not hung. So a backlog
+ * If an occupant ends, a new attempt takes its place, and a new attempt is not hung. So a backlog
  * that moves is never stalled.
  */
 
@@ -46,9 +47,9 @@ const MAX_NODE_VISITS = 20_000;
 
 export interface Stall {
   readonly queue: string;
-  /** The blocker that has run for longest. It may belong to another queue. */
+  /** The occupant that has run for longest. It may belong to another queue. */
   readonly oldest: TaskEntry;
-  /** The queues to which the blockers belong. */
+  /** The queues to which the occupants belong. */
   readonly blockingQueues: readonly string[];
 }
 
@@ -67,15 +68,15 @@ export function findStalls(
   const hung = waiting.length === 0 ? [] : listHung();
   if (hung.length === 0) return [];
 
-  const search = new BlockerSearch(state, nowMs, hung);
+  const search = new OccupantSearch(state, nowMs, hung);
   return waiting
     .sort((a, b) => getWaitMs(b) - getWaitMs(a))
     .flatMap((queue) => {
-      const blockers = search.listHungBlockers(queue);
-      if (blockers.length === 0) return [];
+      const occupants = search.listHungOccupants(queue);
+      if (occupants.length === 0) return [];
 
-      const blockingQueues = [...new Set(blockers.map((task) => task.schedulingClass.queue))];
-      return { queue: queue.name, oldest: blockers.reduce(pickOlder), blockingQueues };
+      const blockingQueues = [...new Set(occupants.map((task) => task.schedulingClass.queue))];
+      return { queue: queue.name, oldest: occupants.reduce(pickOlder), blockingQueues };
     });
 }
 
@@ -84,13 +85,13 @@ const pickOlder = (a: TaskEntry, b: TaskEntry): TaskEntry =>
   a.status.epoch < b.status.epoch ? a : b;
 
 /** The hung jobs that keep a task off a node, or `mayFit` if the node has room or may get room. */
-type NodeBlockers = TaskEntry[] | 'mayFit';
+type NodeOccupants = TaskEntry[] | 'mayFit';
 
 /**
- * Each method named `list…` returns the blockers of a waiting task if all of those blockers are
+ * Each method named `list…` returns the occupants of a waiting task if all of those occupants are
  * hung. Otherwise it returns an empty list.
  */
-class BlockerSearch {
+class OccupantSearch {
   readonly #state: ClusterState;
   readonly #nowMs: ClusterTime;
   readonly #hung: ReadonlySet<TaskEntry>;
@@ -113,7 +114,7 @@ class BlockerSearch {
     }
   }
 
-  listHungBlockers(queue: QueueEntry): readonly TaskEntry[] {
+  listHungOccupants(queue: QueueEntry): readonly TaskEntry[] {
     const blocker = findQueueBlocker(this.#state, queue, this.#nowMs);
     if (blocker?.limit === 'concurrency' && blocker.queue !== null)
       return this.#listIfAllHung(blocker.queue, countActive(blocker.queue));
@@ -153,23 +154,23 @@ class BlockerSearch {
   }
 
   #listOnNodes(waiting: SchedulingClass): TaskEntry[] {
-    const blockers: TaskEntry[] = [];
+    const occupants: TaskEntry[] = [];
     for (const node of this.#state.nodes.values()) {
       this.#nodeVisits++;
       if (!canEverRun(this.#state, node, waiting)) continue;
 
       const onNode = this.#findOnNode(node, waiting);
       if (onNode === 'mayFit') return [];
-      for (const task of onNode) blockers.push(task);
+      for (const task of onNode) occupants.push(task);
     }
-    return blockers;
+    return occupants;
   }
 
   /**
    * Looks for a resource, such as slots or GPUs, that the node lacks and that only hung jobs use,
    * and returns those jobs. If only services use the lacking resource, the list is empty.
    */
-  #findOnNode(node: NodeEntry, waiting: SchedulingClass): NodeBlockers {
+  #findOnNode(node: NodeEntry, waiting: SchedulingClass): NodeOccupants {
     for (const [key, amount] of this.#getAmounts(waiting)) {
       if (!lacksResource(node, waiting, key, amount)) continue;
 
@@ -185,7 +186,7 @@ class BlockerSearch {
     return this.#findIfAllHung(node, ({ run }) => run.type === 'handler' && run.name === name);
   }
 
-  #findIfAllHung(node: NodeEntry, isInTheWay: (job: TaskEntry) => boolean): NodeBlockers {
+  #findIfAllHung(node: NodeEntry, isInTheWay: (job: TaskEntry) => boolean): NodeOccupants {
     const jobs: TaskEntry[] = [];
     for (const task of node.assigned.values()) {
       if (!usesRoom(task) || !isInTheWay(task)) continue;

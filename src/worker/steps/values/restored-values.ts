@@ -92,15 +92,15 @@ export function restoreParts(
   parts: readonly StoredPart[],
   options: RestoreOptions,
 ): unknown {
-  const places = parts.flatMap(({ paths, ...part }) => {
+  const targets = parts.flatMap(({ paths, ...part }) => {
     const restore = createRestorer(part, options);
     return paths.map((path) => ({ path, restore, rank: getRank(part) }));
   });
   // A Map is built from entries that are complete already, so the deepest parts come first.
-  places.sort((a, b) => b.path.length - a.path.length || a.rank - b.rank);
+  targets.sort((a, b) => b.path.length - a.path.length || a.rank - b.rank);
 
   const root: Fields = { json };
-  for (const { path, restore } of places) {
+  for (const { path, restore } of targets) {
     let parent = root;
     let key: PropertyKey = 'json';
     for (const next of path) {
@@ -115,7 +115,7 @@ export function restoreParts(
   return root['json'];
 }
 
-/** Among the parts of one place, those that create an object come before those that mark it. */
+/** Among the parts at one path, those that create an object come before those that mark it. */
 const getRank = (part: Part): number =>
   'lost' in part || 'shape' in part || 'lastIndex' in part ? 1 : 0;
 

@@ -19,7 +19,7 @@ import {
   DEFAULT_REGION,
   DEFAULT_RETENTION,
   formatStore,
-  isSamePlace,
+  isSameLocation,
   type StoreSettings,
 } from '../../../../model/backups/store.ts';
 import type {
@@ -97,7 +97,7 @@ async function setStore(
   if (publicKey !== null) checkRecoveryKey(replica.state, publicKey);
   if (isUnchanged) return { ...toResponse(options), changed: false, warnings: [] };
 
-  const alreadyWritesThere = isSamePlace(address, before) && before?.isReadOnly !== true;
+  const alreadyWritesThere = isSameLocation(address, before) && before?.isReadOnly !== true;
   const needsKey = !isReadOnly && !alreadyWritesThere;
   if (needsKey && publicKey === null) throw keyNotShown(replica.state);
 

@@ -45,10 +45,10 @@ export interface PoolOptions extends Omit<ProcessOptions, 'createLauncher'> {
 }
 
 /** One of the pool's `size` positions. When its process ends, a new process takes the position. */
-interface Place {
+interface PoolEntry {
   process: HandlerProcess | null;
   /**
-   * A replaced process with several slots that is still finishing its attempts. Each place has at
+   * A replaced process with several slots that is still finishing its attempts. Each entry has at
    * most one, to bound the use of memory.
    */
   predecessor: HandlerProcess | null;
@@ -76,7 +76,7 @@ export class ProcessPool implements Executor {
   readonly handlers = this.#load.promise;
   readonly #options: PoolOptions;
   readonly #reaper: ProcessReaper;
-  readonly #places: readonly Place[];
+  readonly #entries: readonly PoolEntry[];
   readonly #usage = new WeakMap<HandlerProcess, Usage>();
   /**
    * The waiting reservations, oldest first. Each is called with a process, or with null if its
@@ -99,7 +99,7 @@ export class ProcessPool implements Executor {
     // Our Python package survives SIGTERM, so the reaper must use SIGKILL if the worker dies.
     this.#reaper = new ProcessReaper(options.logger, { skipsGrace: options.python !== null });
     this.#offeredProcesses = options.size;
-    this.#places = Array.from({ length: options.size }, () => ({
+    this.#entries = Array.from({ length: options.size }, () => ({
       process: null,
       predecessor: null,
       timer: null,
@@ -182,9 +182,9 @@ export class ProcessPool implements Executor {
     this.#load.reject(new Error('was still being loaded when the worker stopped'));
     this.#withdrawalTimer?.cancel();
     for (const grant of this.#waiting) grant(null);
-    for (const { timer } of this.#places) timer?.cancel();
+    for (const { timer } of this.#entries) timer?.cancel();
 
-    const processes = this.#places.flatMap(({ process, predecessor }) => [process, predecessor]);
+    const processes = this.#entries.flatMap(({ process, predecessor }) => [process, predecessor]);
     for (const process of processes) process?.end();
     const ended = Promise.all(processes.map((process) => process?.ended));
     await waitAtMost(this.#options.clock, KILL_WAIT_MS, ended);
@@ -199,7 +199,7 @@ export class ProcessPool implements Executor {
   #reconcile(): void {
     if (this.#phase === 'closed') return;
 
-    for (const place of this.#places) this.#reconcilePlace(place);
+    for (const entry of this.#entries) this.#reconcileEntry(entry);
     for (const grant of this.#waiting) {
       const process = this.#findEmptiest();
       if (process === null) break;
@@ -209,21 +209,21 @@ export class ProcessPool implements Executor {
     if (this.#names !== null) this.#updateOffer('later');
   }
 
-  #reconcilePlace(place: Place): void {
-    const { process } = place;
+  #reconcileEntry(entry: PoolEntry): void {
+    const { process } = entry;
     // With one slot, the successor waits for the exit: a GPU may have room for only one model.
     const canBeReplacedEarly = process !== null && process.slots > 1 && this.#isSpent(process);
-    if (canBeReplacedEarly && place.predecessor === null) {
-      place.predecessor = process;
-      place.process = null;
+    if (canBeReplacedEarly && entry.predecessor === null) {
+      entry.predecessor = process;
+      entry.process = null;
     }
 
-    if (place.predecessor !== null) this.#endIfIdle(place.predecessor);
-    if (place.process === null) {
-      const isPausing = place.timer !== null;
-      if (this.#isNeeded && !isPausing) this.#startProcess(place);
-    } else if (!this.#isNeeded || this.#isSpent(place.process)) {
-      this.#endIfIdle(place.process);
+    if (entry.predecessor !== null) this.#endIfIdle(entry.predecessor);
+    if (entry.process === null) {
+      const isPausing = entry.timer !== null;
+      if (this.#isNeeded && !isPausing) this.#startProcess(entry);
+    } else if (!this.#isNeeded || this.#isSpent(entry.process)) {
+      this.#endIfIdle(entry.process);
     }
   }
 
@@ -244,7 +244,7 @@ export class ProcessPool implements Executor {
   #findEmptiest(): HandlerProcess | null {
     let emptiest: HandlerProcess | null = null;
     let mostFree = 0;
-    for (const { process } of this.#places) {
+    for (const { process } of this.#entries) {
       if (process === null || !process.isReady || this.#isSpent(process)) continue;
       const free = process.slots - this.#getUsage(process).active;
       if (free > mostFree) {
@@ -270,7 +270,7 @@ export class ProcessPool implements Executor {
   #updateOffer(decrease: 'now' | 'later'): void {
     const { clock, size, onChange } = this.#options;
     const ready = this.#isNeeded
-      ? this.#places.filter(({ process }) => this.#isOffered(process)).length
+      ? this.#entries.filter(({ process }) => this.#isOffered(process)).length
       : size;
     const isLess = ready < this.#offeredProcesses;
     if (isLess && decrease === 'later') {
@@ -289,15 +289,15 @@ export class ProcessPool implements Executor {
     }
   }
 
-  #startProcess(place: Place): void {
+  #startProcess(entry: PoolEntry): void {
     const options = { ...this.#options, createLauncher: () => this.#createLauncher() };
     const process = new HandlerProcess(options, {
       onReady: (ready) => this.#onReady(ready),
       onRetired: () => this.#reconcile(),
     });
     this.#usage.set(process, { active: 0, total: 0 });
-    place.process = process;
-    void process.ended.then((cause) => this.#onEnded(place, process, cause));
+    entry.process = process;
+    void process.ended.then((cause) => this.#onEnded(entry, process, cause));
   }
 
   async #createLauncher(): Promise<ProcessLauncher> {
@@ -354,11 +354,11 @@ export class ProcessPool implements Executor {
     });
   }
 
-  #onEnded(place: Place, process: HandlerProcess, { message }: Error): void {
+  #onEnded(entry: PoolEntry, process: HandlerProcess, { message }: Error): void {
     const { file, logger } = this.#options;
-    const hasSuccessor = place.predecessor === process;
-    if (hasSuccessor) place.predecessor = null;
-    else place.process = null;
+    const hasSuccessor = entry.predecessor === process;
+    if (hasSuccessor) entry.predecessor = null;
+    else entry.process = null;
 
     if (this.#phase === 'closed') return;
     if (this.#names === null) {
@@ -369,29 +369,29 @@ export class ProcessPool implements Executor {
 
     const mayRestartAtOnce = hasSuccessor || process.tasks > 0 || process.wasEndedByWorker;
     if (mayRestartAtOnce) {
-      place.pauseMs = 0;
+      entry.pauseMs = 0;
       if (!process.wasEndedByWorker)
         logger.log('warn', 'a process for handlers has ended, and is replaced', {
           file,
           error: message,
         });
     } else {
-      this.#pauseBeforeRestart(place, message);
+      this.#pauseBeforeRestart(entry, message);
     }
 
     this.#reconcile();
   }
 
-  #pauseBeforeRestart(place: Place, error: string): void {
+  #pauseBeforeRestart(entry: PoolEntry, error: string): void {
     const { file, clock, logger } = this.#options;
-    place.pauseMs = Math.min(MAX_RESTART_MS, Math.max(MIN_RESTART_MS, 2 * place.pauseMs));
+    entry.pauseMs = Math.min(MAX_RESTART_MS, Math.max(MIN_RESTART_MS, 2 * entry.pauseMs));
     logger.log(
       'error',
       'a process for handlers ended before its first task, and is started again after a pause',
-      { file, pauseMs: place.pauseMs, error },
+      { file, pauseMs: entry.pauseMs, error },
     );
-    place.timer = clock.after(place.pauseMs, () => {
-      place.timer = null;
+    entry.timer = clock.after(entry.pauseMs, () => {
+      entry.timer = null;
       this.#reconcile();
     });
   }

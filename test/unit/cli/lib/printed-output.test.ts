@@ -82,3 +82,16 @@ t.test('a node that was silent for a while leaves no gap in a followed log', asy
   t.equal(hasGap(true, toChunk('one'), notice, toChunk('again', { epoch: 2 })), true);
   t.equal(hasGap(false, notice, toChunk('the end')), true);
 });
+
+t.test("an array's element that was deleted meanwhile is not checked", async (t) => {
+  const printed = new PrintedOutput();
+  async function* noChunks(): AsyncGenerator<LogChunk> {}
+  for (const id of ['deleted', 'kept']) await Array.fromAsync(printed.count(id, noChunks()));
+
+  const fetchTasks = (code: string) => {
+    const waitFor = async (id: string) => (id === 'kept' ? { id } : Promise.reject({ code }));
+    return Array.fromAsync(printed.fetchTasks({ waitFor } as never, new AbortController().signal));
+  };
+  t.same(await fetchTasks('taskNotFound'), [{ id: 'kept' }]);
+  await t.rejects(fetchTasks('noLeader'), { code: 'noLeader' });
+});

@@ -13,22 +13,28 @@
  *    So nothing is written through a link.
  * 3. The target of a link is relative, and has `..` only at its beginning, and at most as often as
  *    the link has parents. `a/../b` is refused, because `a` may be a link to the top.
+ *
+ * PERF: a folder has thousands of small files, for which asynchronous calls cost several times as
+ * much CPU (bench/files.ts). So the calls are synchronous, and `pace` lets other work run between them.
  */
 import {
   closeSync,
   constants,
   fchownSync,
+  fstatSync,
   futimesSync,
   lchownSync,
+  lstatSync,
   lutimesSync,
   mkdirSync,
   openSync,
+  readlinkSync,
+  readSync,
   symlinkSync,
   writeFileSync,
 } from 'node:fs';
-import { lstat, open, readlink } from 'node:fs/promises';
 import { join, posix } from 'node:path';
-import type { Readable } from 'node:stream';
+import { Readable } from 'node:stream';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { createArchive, type Header, type NewEntry, readEntries } from './tar.ts';
 
@@ -61,9 +67,19 @@ const EARLIEST_TIME = new Date('2000-01-01T00:00:00Z');
 export const getEntryTime = ({ mtime = EARLIEST_TIME }: FolderEntry): Date =>
   mtime > EARLIEST_TIME ? mtime : EARLIEST_TIME;
 
-/** Unpacking lets other work run after this many writes, each of at most `WRITE_BYTES`. */
-const WRITES_PER_TURN = 16;
-const WRITE_BYTES = 256 << 10;
+/** The most that one call reads or writes. */
+const CHUNK_BYTES = 256 << 10;
+const TURN_MS = 2;
+
+let turnEndsAt = 0;
+
+/** Gives the event loop its turn, if synchronous calls have held it up for a while. */
+export function pace(): Promise<void> | undefined {
+  if (performance.now() < turnEndsAt) return undefined;
+  return nextTurn().then(() => {
+    turnEndsAt = performance.now() + TURN_MS;
+  });
+}
 
 /** Applies the rules 1 and 3. */
 function checkEntry(entry: FolderEntry): FolderEntry {
@@ -87,9 +103,9 @@ export function staysInside(target: string, parents: number): boolean {
 
 /** Yields the one entry of what lies at `source`: a file, a link, or a folder without its content. */
 export async function* readEntry(source: string, path: string): AsyncGenerator<FolderEntry> {
-  const stats = await lstat(source);
+  const stats = lstatSync(source);
   if (stats.isDirectory()) yield { path, type: 'directory' };
-  else if (stats.isSymbolicLink()) yield { path, type: 'symlink', target: await readlink(source) };
+  else if (stats.isSymbolicLink()) yield { path, type: 'symlink', target: readlinkSync(source) };
   else if (stats.isFile()) yield* readFile(source, path);
   else throw new InvalidEntryError(`${path} is neither a file, a folder nor a link`);
 }
@@ -104,26 +120,34 @@ export async function* readFile(
   uid?: number,
 ): AsyncGenerator<FolderEntry> {
   // Somebody may have replaced the file with a link or a pipe by now.
-  const file = await open(source, constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK);
+  const file = openSync(source, constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK);
   try {
-    const stats = await file.stat();
+    const stats = fstatSync(file);
     if (!stats.isFile()) throw new InvalidEntryError(`${path} is not a regular file`);
     if (uid !== undefined && stats.uid !== uid)
       throw new InvalidEntryError(`${path} belongs to another user`);
 
     const { size, mode } = stats;
-    async function* readContent(): AsyncGenerator<Uint8Array> {
-      for (let offset = 0; offset < size;) {
-        const chunk = Buffer.allocUnsafe(Math.min(size - offset, WRITE_BYTES));
-        const { bytesRead } = await file.read(chunk, 0, chunk.length, offset);
+    const readChunk = (offset: number): Buffer => {
+      const chunk = Buffer.allocUnsafe(Math.min(size - offset, CHUNK_BYTES));
+      for (let filled = 0; filled < chunk.length;) {
+        const bytesRead = readSync(file, chunk, filled, chunk.length - filled, offset + filled);
         if (bytesRead === 0) throw new Error(`${path} has changed while it was read`);
-        offset += bytesRead;
-        yield chunk.subarray(0, bytesRead);
+        filled += bytesRead;
+      }
+      return chunk;
+    };
+    async function* readChunks(): AsyncGenerator<Uint8Array> {
+      for (let offset = 0; offset < size; offset += CHUNK_BYTES) {
+        await pace();
+        yield readChunk(offset);
       }
     }
-    yield { path, type: 'file', size, isExecutable: (mode & 0o100) !== 0, content: readContent() };
+
+    const content = size > CHUNK_BYTES ? readChunks() : readChunk(0);
+    yield { path, type: 'file', size, isExecutable: (mode & 0o100) !== 0, content };
   } finally {
-    await file.close();
+    closeSync(file);
   }
 }
 
@@ -140,13 +164,35 @@ export async function packFolder(
 ): Promise<Readable> {
   const { stream, add, end } = await createArchive();
   const fill = async (): Promise<void> => {
-    for await (const entry of entries) await add({ ...toTarEntry(checkEntry(entry)), uid, gid });
+    for await (const entry of entries) {
+      await pace();
+      await add({ ...toTarEntry(checkEntry(entry)), uid, gid });
+    }
     end();
   };
   // The reader gets the error, even if it begins to read only afterwards.
   stream.on('error', () => {});
   fill().catch((error: Error) => stream.destroy(error));
-  return stream;
+  const blocks = Readable.from(toBlocks(stream), { objectMode: false });
+  return blocks.on('error', () => {}).on('close', () => stream.destroy());
+}
+
+/**
+ * PERF: each small file gives several tiny chunks, and each chunk would cost a write. The bytes of
+ * gzip may also depend on how its input is cut, and equal files must give equal bytes.
+ */
+async function* toBlocks(chunks: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
+  let pending: Buffer[] = [];
+  let bytes = 0;
+  for await (const chunk of chunks) {
+    pending.push(chunk);
+    for (bytes += chunk.length; bytes >= CHUNK_BYTES; bytes -= CHUNK_BYTES) {
+      const joined = pending.length === 1 ? (pending[0] as Buffer) : Buffer.concat(pending);
+      yield joined.subarray(0, CHUNK_BYTES);
+      pending = [joined.subarray(CHUNK_BYTES)];
+    }
+  }
+  yield Buffer.concat(pending);
 }
 
 function toTarEntry(entry: FolderEntry): NewEntry {
@@ -214,9 +260,6 @@ export interface UnpackOptions {
 /**
  * Writes the entries into `directory`, which must be empty, and which nobody else may change
  * meanwhile. Returns the stamp of each file by its path. After an error, the caller must clean up.
- *
- * PERF: a folder has thousands of small files, for which asynchronous calls cost several times as
- * much CPU. So the calls are synchronous, and the event loop gets its turn between them.
  */
 export async function unpackFolder(
   entries: FolderEntries,
@@ -225,9 +268,6 @@ export async function unpackFolder(
 ): Promise<Map<string, FileStamp>> {
   const stamps = new Map<string, FileStamp>();
   const laterTimes = new Map<string, Date>();
-  let writes = 0;
-  const pace = (): Promise<void> | undefined =>
-    ++writes % WRITES_PER_TURN === 0 ? nextTurn() : undefined;
 
   for await (const entry of withParents(entries)) {
     await pace();
@@ -245,8 +285,8 @@ export async function unpackFolder(
     try {
       const { content } = entry;
       for await (const chunk of content instanceof Uint8Array ? [content] : content) {
-        for (let offset = 0; offset < chunk.length; offset += WRITE_BYTES) {
-          writeFileSync(file, chunk.subarray(offset, offset + WRITE_BYTES));
+        for (let offset = 0; offset < chunk.length; offset += CHUNK_BYTES) {
+          writeFileSync(file, chunk.subarray(offset, offset + CHUNK_BYTES));
           await pace();
         }
       }

@@ -74,9 +74,12 @@ export async function createArchive(): Promise<ArchiveWriter> {
 
 async function addEntry(packer: Pack, { content = '', ...header }: NewEntry): Promise<void> {
   const bytes = typeof content === 'string' ? Buffer.from(content) : content;
-  if (bytes instanceof Uint8Array)
-    await pipeline([bytes], toNodeWritable(packer.entry({ ...header, size: bytes.length })));
-  else await pipeline(bytes, toNodeWritable(packer.entry(header)));
+  if (!(bytes instanceof Uint8Array)) return pipeline(bytes, toNodeWritable(packer.entry(header)));
+
+  // PERF: a folder has thousands of small files, and a pipeline for each is costly (bench/files.ts).
+  const { promise, resolve, reject } = Promise.withResolvers<void>();
+  packer.entry(header, bytes, (error) => (error ? reject(error) : resolve())).on('error', reject);
+  return promise;
 }
 
 /** Returns an archive of these entries. The stream fails if an entry's content cannot be read. */

@@ -3,10 +3,11 @@
  * keeps its place, so that a command finds its files as it does here. A path that is named is always
  * sent, and a link that is named is followed. python/quorate/client/_files.py has the same rules.
  */
-import { existsSync, type Stats } from 'node:fs';
-import { lstat, readdir, realpath, stat } from 'node:fs/promises';
+import { existsSync, lstatSync, type Stats } from 'node:fs';
+import { readdir, realpath, stat } from 'node:fs/promises';
 import { basename, dirname, isAbsolute, join, posix, relative, resolve, sep } from 'node:path';
 import { MAX_ARCHIVE_ENTRIES, OUTPUT_MARK } from '../../model/tasks/archive.ts';
+import { pace } from '../../shared/folder-archive.ts';
 import { type IgnoreRules, loadRulesOfNamed } from './ignored.ts';
 
 export const isEnvFile = (path: string): boolean => /(^|\/)\.env\.[^/]*$|\.env$/.test(path);
@@ -51,7 +52,8 @@ export async function selectFiles(
       if (files.size > MAX_ARCHIVE_ENTRIES) return;
       if (named.has(source) || omitted.includes(source)) continue;
 
-      const stats = await lstat(source);
+      await pace();
+      const stats = lstatSync(source);
       const isDirectory = stats.isDirectory();
       const isUnwanted =
         name === '.git' ||

@@ -5,8 +5,6 @@
  */
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
-import { Readable } from 'node:stream';
-import { buffer } from 'node:stream/consumers';
 import { createGunzip } from 'node:zlib';
 import { MAX_ARCHIVE_ENTRIES, MAX_UNPACKED_BYTES } from '../../model/tasks/archive.ts';
 import type { Assignment } from '../../protocol/schemas/workers.ts';
@@ -113,13 +111,14 @@ async function toCached(packed: Buffer): Promise<CachedArchive> {
     bytes += ENTRY_BYTES + (entry.type === 'file' ? entry.size : 0);
     if (bytes > MAX_DECODED_BYTES) continue;
     const isFile = entry.type === 'file';
-    entries.push(
-      isFile ? { ...entry, content: await buffer(Readable.from(entry.content)) } : entry,
-    );
+    entries.push(isFile ? { ...entry, content: await readWhole(entry.content) } : entry);
   }
   if (bytes <= MAX_DECODED_BYTES) return { content: entries, bytes };
   return { content: packed, bytes: packed.length };
 }
+
+const readWhole = async (content: Uint8Array | AsyncIterable<Uint8Array>): Promise<Uint8Array> =>
+  content instanceof Uint8Array ? content : Buffer.concat(await Array.fromAsync(content));
 
 async function* decode(packed: Buffer): AsyncGenerator<FolderEntry> {
   let count = 0;

@@ -242,7 +242,8 @@ export async function* withParents(entries: FolderEntries): AsyncGenerator<Folde
     if (known !== undefined)
       throw new InvalidEntryError(`${entry.path} is in the archive twice, or as a folder too`);
 
-    yield* add({ path: posix.dirname(entry.path), type: 'directory' });
+    const parent = posix.dirname(entry.path);
+    if (types.get(parent) !== 'directory') yield* add({ path: parent, type: 'directory' });
     types.set(entry.path, entry.type);
     yield entry;
   }

@@ -13,7 +13,7 @@ import { callLeader, type LeaderAccess } from '../connection/call-leader.ts';
 
 const MAX_CACHED_BYTES = 64 << 20;
 /** PERF: up to this size, an archive is kept as its entries, so that it is decoded only once. */
-const MAX_DECODED_BYTES = 16 << 20;
+const MAX_DECODED_BYTES = MAX_CACHED_BYTES / 2;
 /** The memory that an entry takes beside its content. */
 const ENTRY_BYTES = 512;
 

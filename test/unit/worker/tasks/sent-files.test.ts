@@ -43,7 +43,7 @@ function setUp(archive: Buffer, sha256 = hash('sha256', archive, 'base64')) {
 }
 
 t.test('attempts share one fetch, whether or not the entries stay in memory', async (t) => {
-  for (const size of [0, 5, 17 << 20]) {
+  for (const size of [0, 5, 33 << 20]) {
     const { epochs, countBytes } = setUp(await pack(Buffer.alloc(size)));
     t.same(await Promise.all([countBytes(1), countBytes(2)]), [size, size]);
     t.same(epochs, [1]);

@@ -345,3 +345,17 @@ t.test('the copy of a task that is still to be undone asks about the refund too'
   const edited = call('rerunTask', { params: { id: 'ship' }, body: { edit: { run } } });
   await t.rejects(edited, { code: 'retryRejected', message: /refund has run/ });
 });
+
+t.test('the copy of a child that is still to be undone asks about its parent too', async (t) => {
+  const { call, submit, append, report } = await open();
+  await submit('order');
+  await append('order', children('order', 'kids'));
+  await append('kids:0', { kind: 'undoable', name: 'reserve' });
+  await report('kids:0', 'failed');
+  await report('kids:0', 'failed');
+  await append('order', BEGIN_REFUND, 2);
+  await report('order', 'failed');
+
+  const edited = call('rerunTask', { params: { id: 'kids:0' }, body: { edit: { run } } });
+  await t.rejects(edited, { code: 'retryRejected', message: /order no longer waits/ });
+});

@@ -84,6 +84,8 @@ export default async (t: Test, demo: Demo): Promise<void> => {
     .getByRole('link', { name: `${queue}-c` })
     .first()
     .waitFor();
+  const refusal = await dialog.getByRole('listitem').innerText();
+  t.match(refusal, new RegExp(`^${queue}-c was not accepted`), 'a refusal names its task once');
   await demo.inspect(t, page, 'failures-retry');
 
   await dialog.getByRole('button', { name: 'Close' }).click();

@@ -65,7 +65,7 @@ t.test('the command line, programs and threads, with TLS', async (t) => {
 
   // An element succeeds at its second attempt. `run` shows both attempts, and `logs` only the last.
   const twice = 'printf "try $QUORATE_ATTEMPT"; echo oh >&2; [ $QUORATE_ATTEMPT = 2 ]';
-  t.match(await cli('run -q --id r --array 7-7 --max-attempts 2 -- sh -c', twice), {
+  t.match(await cli('run -q --as-log --id r --array 7-7 --max-attempts 2 -- sh -c', twice), {
     code: 0,
     stdout: '7 | try 1\n7 | try 2\n',
     stderr: '7 | oh\n7: attempt 2, on w1\n7 | oh\n',

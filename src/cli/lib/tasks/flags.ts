@@ -69,7 +69,7 @@ export function addTaskOptions(command: Command): Command {
     .option('--inputs <json>', 'run the task once for each item of this JSON list, as an array')
     .option(
       '--each-line <path>',
-      'run the task once for each line of this file that is not blank, as an array; use - to read stdin. A command finds its line in QUORATE_ARRAY_INPUT',
+      'run the task once for each line of this file that is not blank, as an array; use - to read stdin. A command finds its line in QUORATE_ARRAY_INPUT, and not in an argument or on stdin',
     )
     .option(
       '--matrix <name=values>',

@@ -153,7 +153,7 @@ export interface NodeEntry extends Node, NodeLoad {
   /** A reference to the state's `Secrets.available`, for the checks of nodes/placement.ts. */
   availableSecrets: ReadonlySet<string>;
   /** Its assigned and running tasks, in order of epoch. */
-  assigned: Map<TaskId, TaskEntry>;
+  readonly assigned: Map<TaskId, TaskEntry>;
   /** The names of the volumes that its worker has declared, and that the state has on this node. */
   readyVolumes: readonly string[];
   /** The node's state in its last event (events/recorder.ts), or null if it has no event yet. */

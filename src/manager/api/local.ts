@@ -1,6 +1,7 @@
 import { EventEmitter } from 'node:events';
 import type { IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
+import { stringifyJson } from '../../model/util/json-numbers.ts';
 import { problem, QuorateError } from '../../protocol/errors.ts';
 import { contracts } from '../../protocol/http.ts';
 import type { WriteStamp } from '../../protocol/late-write-headers.ts';
@@ -21,7 +22,6 @@ import { bodyTooLarge } from './http/errors.ts';
 import { getInputParser } from './http/input.ts';
 import { classifyRoute, parseInTurn } from './http/queueing.ts';
 import type { Replies } from './http/replies.ts';
-import { serializeResponse } from './http/result-text.ts';
 import { queryCoercion } from './http/validate.ts';
 
 /** The manager shares all of these with its HTTP server. */
@@ -243,7 +243,7 @@ export class LocalServer {
         call.respond({ id, text: '[]' });
         return;
       }
-      call.end({ id, text: serializeResponse(route, response) });
+      call.end({ id, text: stringifyJson(response) });
     } catch (error) {
       this.#fail(call, error);
     }

@@ -34,7 +34,6 @@ import type {
 import { addUsage, createLoad, isIdle } from '../../cluster/state/nodes/placement.ts';
 import { anyPlaceable } from '../../cluster/state/queues/waiting-tasks.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
-import { TransientMap } from '../../cluster/state/util/transient-map.ts';
 import type { AssignedPair, Command } from '../../model/command.ts';
 import type { Epoch, NodeId, TaskId } from '../../model/ids.ts';
 import type { TaskSpec } from '../../model/task.ts';
@@ -104,7 +103,7 @@ export class InFlight implements KnownEffects {
   // Totals over all batches. Whatever a `#record` method adds here, `remove` must take out again.
   readonly #assignedIds = new Set<TaskId>();
   readonly #succeededEpochs = new Set<Epoch>();
-  readonly #loadByNode = new TransientMap<NodeEntry, NodeLoad>();
+  readonly #loadByNode = new Map<NodeEntry, NodeLoad>();
 
   /**
    * Called when a batch with the time `nowMs` is proposed. Returns true if the scheduler should

@@ -16,7 +16,6 @@
  *   means that the cluster has given the attempt up.
  */
 
-import { TransientMap } from '../../cluster/state/util/transient-map.ts';
 import { type ErrorReport, formatErrorChain } from '../../model/tasks/error-text.ts';
 import { HANDED_BACK } from '../../model/tasks/prefetch.ts';
 import type { Assignment, StopRequest } from '../../protocol/schemas/workers.ts';
@@ -85,9 +84,9 @@ export class Attempts {
   readonly #options: AttemptsOptions & LaunchOptions;
   readonly #outbox: Outbox;
   readonly #clock: Clock;
-  readonly #byEpoch = new TransientMap<number, Attempt>();
+  readonly #byEpoch = new Map<number, Attempt>();
   /** The current attempt of each task. A newer attempt waits as its `successor`. */
-  readonly #byTask = new TransientMap<string, Attempt>();
+  readonly #byTask = new Map<string, Attempt>();
   readonly #rateGuard = new RateGuard();
   /**
    * Checks rate limits a second time, when an attempt gets its thread or process. Attempts that

@@ -1,5 +1,4 @@
 import { resolve } from 'node:path';
-import { TransientMap } from '../../cluster/state/util/transient-map.ts';
 import type { LogRequest, LogResponse } from '../../protocol/schemas/logs.ts';
 import type { Assignment } from '../../protocol/schemas/workers.ts';
 import type { Clock } from '../../shared/clock.ts';
@@ -25,7 +24,7 @@ export class TaskLogs {
   readonly #clock: Clock;
   readonly #logger: Logger;
   /** By the attempt's epoch. */
-  readonly #running = new TransientMap<number, AttemptOutput>();
+  readonly #running = new Map<number, AttemptOutput>();
   /** Oldest first. */
   readonly #finished = new Map<number, { output: AttemptOutput; bytes: number }>();
   #finishedBytes = 0;

@@ -1,4 +1,3 @@
-import { TransientMap } from '../../cluster/state/util/transient-map.ts';
 import type { ReportVerdict } from '../../model/command.ts';
 import type { InstanceStatus } from '../../model/service.ts';
 import type { HistoryWrite } from '../../model/steps/history.ts';
@@ -46,11 +45,11 @@ export class Outbox {
    * `expectsWrite` says that an urgent item will probably follow in a moment.
    */
   onItem: (urgent: boolean, expectsWrite?: boolean) => void = () => {};
-  #pending = new TransientMap<Key, Entry>();
+  #pending = new Map<Key, Entry>();
   /** Sent and not acknowledged yet. */
   #inFlight: Entry[] = [];
   /** Outcomes that were not acknowledged yet, pending or in flight. */
-  readonly #outcomes = new TransientMap<number, Entry>();
+  readonly #outcomes = new Map<number, Entry>();
   /** Counts down from 0, so that the key of a write never equals an epoch, which is positive. */
   #lastWriteKey = 0;
   readonly #drainWaiters: (() => void)[] = [];
@@ -222,7 +221,7 @@ export class Outbox {
   requeue(): void {
     if (this.#inFlight.length === 0) return;
 
-    const requeued = new TransientMap<Key, Entry>();
+    const requeued = new Map<Key, Entry>();
     for (const entry of this.#inFlight) {
       const { item, write } = entry;
       if (write !== undefined) requeued.set(write.key, entry);

@@ -1,15 +1,14 @@
 /** Drains and then stops the attempts of a worker that is closing. */
 
-import { TransientMap } from '../../cluster/state/util/transient-map.ts';
 import { type Clock, waitAtMost } from '../../shared/clock.ts';
 import type { Logger } from '../../shared/logger.ts';
 import type { StopReason } from '../executors/executor.ts';
 import { InstanceAttempt } from '../services/instance.ts';
 import type { ReplacementWait } from '../services/replacements.ts';
-import { Attempt } from './attempt.ts';
-import { DeviceQueue } from './device-queue.ts';
+import type { Attempt } from './attempt.ts';
+import type { DeviceQueue } from './device-queue.ts';
 import { type LaunchOptions, openHistory } from './launch.ts';
-import { PrefetchedAttempts } from './prefetched.ts';
+import type { PrefetchedAttempts } from './prefetched.ts';
 
 interface CloseOptions {
   /** The upper limit of the time that an attempt gets to stop. */
@@ -39,14 +38,14 @@ export class Shutdown {
   /** The upper limit of the time that an attempt gets to stop. */
   maxGraceMs = Number.POSITIVE_INFINITY;
   maxShutdownDelayMs = Number.POSITIVE_INFINITY;
-  readonly #byEpoch: TransientMap<number, Attempt>;
+  readonly #byEpoch: Map<number, Attempt>;
   readonly #options: ShutdownOptions;
   readonly #idleWaiters: (() => void)[] = [];
   #keepsAdoptable = false;
   /** Whether `run` is still draining tasks, and is not waiting for instances yet. */
   #drainsOnlyTasks = false;
 
-  constructor(byEpoch: TransientMap<number, Attempt>, options: ShutdownOptions) {
+  constructor(byEpoch: Map<number, Attempt>, options: ShutdownOptions) {
     this.#byEpoch = byEpoch;
     this.#options = options;
   }

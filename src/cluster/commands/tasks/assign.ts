@@ -147,8 +147,6 @@ function openAttempt(
 /** Counts the task towards its node's capacity, and the limits of its queue and group. */
 function occupyNode(context: ApplyContext, task: TaskEntry, node: NodeEntry): void {
   const { state } = context;
-  // PERF: a new Map lets old tasks be collected sooner (see state/util/transient-map.ts).
-  if (node.assigned.size === 0) node.assigned = new Map();
   node.assigned.set(task.id, task);
   if (task.options.preemptible) addTo(state.preemptible, task.options.priority, task);
   addUsage(node, task.schedulingClass, 1);

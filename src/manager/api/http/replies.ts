@@ -1,5 +1,6 @@
 import type { FastifyReply, FastifyRequest } from 'fastify';
 import { Histogram } from '../../../metrics/histogram.ts';
+import { stringifyJson } from '../../../model/util/json-numbers.ts';
 import { type Problem, problem } from '../../../protocol/errors.ts';
 import { LOG_FRAME_TYPE, type RawOutput } from '../../../protocol/log-frames.ts';
 import { PAYLOADS_HEADER, routes } from '../../../protocol/routes.ts';
@@ -10,7 +11,6 @@ import { decodeToJson, findHolders } from '../../../shared/payload-holders.ts';
 import type { WorkClass, WorkQueue } from '../../overload/work-queue.ts';
 import { LimitedLog } from '../../shared/log-limit.ts';
 import { sendProblem, toProblem } from './errors.ts';
-import { serializeResponse } from './result-text.ts';
 
 const REQUEST_BOUNDS_S = [0.005, 0.02, 0.1, 0.5, 2, 10];
 const JSON_TYPE = 'application/json; charset=utf-8';
@@ -35,7 +35,7 @@ function toBody(name: string, value: unknown): { type: string; body: string | Bu
     const { outputBytes, ...page } = value as RawOutput;
     if (outputBytes) return { type: LOG_FRAME_TYPE, body: encodeFrame(page, outputBytes) };
   }
-  return { type: JSON_TYPE, body: serializeResponse(name, value) };
+  return { type: JSON_TYPE, body: stringifyJson(value) };
 }
 
 /** Sends and counts all responses. Unexpected errors are also logged. */

@@ -16,7 +16,6 @@ import { toAssignment } from '../../../cluster/queries/views.ts';
 import { getVolumeChanges } from '../../../cluster/queries/volumes.ts';
 import type { ClusterState, NodeEntry, RecordLookup } from '../../../cluster/state/state.ts';
 import type { TextReader } from '../../../cluster/state/tasks/inputs-on-disk.ts';
-import { TransientMap } from '../../../cluster/state/util/transient-map.ts';
 import type { Epoch, NodeId, Session, TaskId } from '../../../model/ids.ts';
 import type { Task } from '../../../model/task.ts';
 import { getStopCause, isAtMostOnce, type StopCause } from '../../../model/tasks/attempts.ts';
@@ -86,7 +85,7 @@ export class Watch
   readonly #onClosed: (watch: Watch) => void;
   readonly #onConfirmed: (watch: Watch, epochs: readonly number[]) => void;
   /** The attempts to start. An *epoch* is the number that identifies an attempt. */
-  readonly #starts = new TransientMap<TaskId, Epoch>();
+  readonly #starts = new Map<TaskId, Epoch>();
   readonly #stops: StopRequest[] = [];
   /** The tasks whose histories of steps have grown. The worker is told the new lengths. */
   readonly #appended = new Set<TaskId>();

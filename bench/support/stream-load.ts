@@ -87,7 +87,9 @@ const handlers = quorate.defineHandlers({
       await once(signal, 'abort');
       lockstepEmitters.delete(emit);
     }),
-  async chat(steps: number, { step, waitForSignal }) {
+  // A run that has read its `epoch` is never kept, so each message causes a replay, as it does after
+  // a pause of a minute.
+  async chat(steps: number, { step, waitForSignal, epoch: _ }) {
     // These steps are parallel only to get a long history quickly.
     await Promise.all(Array.from({ length: steps }, (_, at) => step(`step ${at}`, createValue)));
     await step('greet', ({ emit }) => emit(0));

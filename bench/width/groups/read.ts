@@ -10,10 +10,14 @@ import {
   type Measure,
   type Order,
   repeat,
+  times,
   withPrepared,
   type Yardstick,
+  yardstick,
 } from '../rows.ts';
 import type { Site } from '../site.ts';
+
+const FOLLOWERS = 20;
 
 const PRINT_JOBS = `
 for (const state of ['completed', 'failed'])
@@ -57,6 +61,19 @@ async function readPages(site: Site): Promise<void> {
 async function readEvents(site: Site, count: number): Promise<void> {
   let read = 0;
   for await (const _ of site.client.events({ since: 1 })) if (++read === count) break;
+}
+
+/** All readers follow the events while tasks are submitted. */
+async function followEvents(site: Site): Promise<void> {
+  const [since, lastId] = [Date.now(), site.newName('last')];
+  const follow = async (): Promise<void> => {
+    for await (const { id } of site.client.events({ since })) if (id === lastId) break;
+  };
+  const submit = async (): Promise<void> => {
+    await inParallel(10, 1, () => site.fill('followed', 50));
+    await site.client.submit('followed', null, { id: lastId });
+  };
+  await Promise.all([...times(FOLLOWERS, follow), submit()]);
 }
 
 export const read: Group = async ({ site, bull, scaled, runBullProgram }) => {
@@ -158,6 +175,11 @@ export const read: Group = async ({ site, bull, scaled, runBullProgram }) => {
     ],
     ['quorate failures', () => site.cli(['failures']), inProgram(PRINT_FAILURES)],
     [`read ${total} events, SDK`, () => readEvents(site, total), readStream],
+    [
+      `${FOLLOWERS} readers follow the events of 500 submits, SDK`,
+      () => followEvents(site),
+      yardstick('500 submits', () => inParallel(10, 1, () => site.fill('followed', 50))),
+    ],
     [
       `quorate audit, ${total} lines`,
       printAll(`audit --all --limit ${total}`),

@@ -1,7 +1,7 @@
 /**
- * Everyday jobs through the SDK, Python, the command line and HTTP. Each job is timed beside a
- * yardstick, which is BullMQ, a plain program, or Quorate's own fastest interface for that job.
- * A command's yardstick is a new process that imports BullMQ, if BullMQ can do that job.
+ * Everyday operations through the SDK, Python, the command line and HTTP. Each is timed beside a
+ * yardstick, which is BullMQ, a plain program, or Quorate's own fastest interface for the operation.
+ * A command's yardstick is a new process that imports BullMQ, if BullMQ can do the same.
  * Each group of rows has new clusters. This needs Linux, python3, openssl and redis-server.
  *
  *   node bench/width.ts [--base BUILD] [--groups bulk,logs] [--only PATTERN] [--rounds 3]

@@ -5,6 +5,8 @@
  * A reader that is behind sends LOG_BYTES_HEADER. The manager passes the number on to the worker as
  * `maxBytes`, and both respond with a *frame*: one line with the usual JSON, followed by the output.
  * Each of the two may ignore the wish and respond with a usual page.
+ *
+ * With usual pages, reading a large log takes 3.6 times as long (`logs` in bench/width.ts).
  */
 
 /** The largest usual page. */

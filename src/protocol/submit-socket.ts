@@ -6,6 +6,9 @@
  *
  * A client that keeps reading tasks gets a second socket of the same kind for `getTask`. So a read
  * never occupies the socket of the submits, and a token that may only read can open one.
+ *
+ * Over HTTP, one caller of `run` costs up to 13 % more CPU time (bench/payloads.ts), and reads in
+ * turn cost 26 % more (`read` in bench/width.ts).
  */
 
 /**

@@ -8,6 +8,8 @@
  * is *alone*: no other task waits, and nothing else in flight can make one wait.
  *
  * `assign` checks pauses, limits and room as usual. If it refuses the pair, the task simply waits.
+ *
+ * Without this path, a signal takes 14 % longer, and a short sleep 18 % (bench/restate.ts).
  */
 
 import { nextWaitEndsAt } from '../cluster/queries/steps/due-waits.ts';

@@ -34,6 +34,8 @@
  *
  * Rules: docs/guides/placement.md#prefetching. Reasons:
  * docs/decisions/tasks.md#prefetching.
+ *
+ * Without prefetching, a backlog on one slot takes almost four times as long (bench/lifecycle.ts).
  */
 
 import { isTooOldFor } from '../cluster/queries/nodes/avoidance.ts';

@@ -8,6 +8,8 @@ later wait whose task has succeeded in its snapshot is a *hit*, and needs no req
 - The hits of one window determine the size of the next. So if the tasks are slow, or the caller waits in
   another order, the wasted snapshots are at most a fixed multiple of the waits.
 - A snapshot is answered at once, so a loop that is left early leaves no wait behind.
+
+Without snapshots, such a loop takes five times as long (`results` in bench/width.ts).
 """
 
 from __future__ import annotations

@@ -3,6 +3,8 @@
  * and numbers within the range of the safe integers, such as 7 or 0.30000000000000004. The native
  * JSON functions carry such a value without any loss. So one quick walk lets a sender or a reader
  * skip the search for what JSON would change, in the value and in its text.
+ *
+ * Without this path, an input of floats costs 2.3 times the CPU time (bench/payloads.ts).
  */
 
 /** Any limit up to MAX_JSON_DEPTH will do, because a deeper value only takes the slow path. */

@@ -22,6 +22,8 @@
  * - A wrong prediction does no harm. `assign` checks each pair of task and node again and skips a
  *   bad pair, whose task keeps waiting. A worker learns of an assignment only after the assignment
  *   is committed.
+ *
+ * Without predictions, one caller of `run` costs 19 % more CPU time (bench/payloads.ts).
  */
 
 import type {

@@ -17,6 +17,8 @@ interface CachedPage {
  * Caches pages of history entries and of children's results, neither of which ever changes. Without
  * the cache, a handler that waits n times would fetch about n * n / 2 entries in its replays. Results
  * are kept as text, because their readers modify them while decoding them. Nobody modifies entries.
+ *
+ * Without the cache, children in turn cost 15 % more CPU time (bench/restate.ts).
  */
 export class ResultCache {
   /** Oldest first. */

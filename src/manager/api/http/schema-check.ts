@@ -3,6 +3,8 @@
  * compiled check is then about a hundred times faster. A user's test makes a few small calls and
  * exits, so it would never gain that time back. A schema is therefore compiled only when
  * interpreting it would begin to cost as much.
+ *
+ * Otherwise a process with one test costs 11 % more CPU time (`testing` in bench/width.ts).
  */
 
 import type { TSchema } from 'typebox';

@@ -12,6 +12,8 @@
  *   commit.
  *
  * Reasons: docs/decisions/code.md#reports-share-a-log-entry.
+ *
+ * Without holds, tiny submits cost 13 % more CPU time (bench/payloads.ts).
  */
 import type { ClusterState } from '../../../cluster/state/state.ts';
 import type { ReportItem } from '../../../model/command.ts';

@@ -7,7 +7,10 @@ import { ProcessGroup } from './process-group.ts';
 import { ProcessReaper } from './reaper.ts';
 import { Supervisor } from './supervisor.ts';
 
-/** How many idle supervisors are kept for the next programs. Each is a small process. */
+/**
+ * How many idle supervisors are kept for the next programs. Each is a small process. Without them, a
+ * short program costs three times the CPU time (the load `programs` of bench/compare.ts).
+ */
 const MAX_IDLE = 16;
 
 /** What each mode means for tasks, for the log. */

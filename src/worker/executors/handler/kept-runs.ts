@@ -24,6 +24,8 @@
  *
  * In every other case the handler is replayed, which is always right. So a run is kept only weakly:
  * it stays for as long as it would have stayed as garbage, and it has no timer.
+ *
+ * Without kept runs, a sleep after 1,000 steps takes twice as long (bench/wakes.ts).
  */
 import { isDeepStrictEqual } from 'node:util';
 import { type HistoryEntry, isLongHistory } from '../../../model/steps/history.ts';

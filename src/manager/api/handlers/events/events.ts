@@ -25,7 +25,10 @@ const toCursor = (replica: Replica, position: EventPosition): string =>
 
 /** Streams the event log. Each reader has its own pace, as unread events stay in the log. */
 export function eventHandlers({ replica, clock }: HandlersOptions) {
-  /** PERF: readers at the end of the log get the same events, so the lines are shared. */
+  /**
+   * PERF: readers at the end of the log get the same events, so the lines are shared. Otherwise 20
+   * readers cost a third more CPU time (`read` in bench/width.ts).
+   */
   const views = new WeakMap<Event, EventView>();
   const toView = (event: Event, caller: Caller | null, isShared: boolean): EventView => {
     const cached = views.get(event);

@@ -7,6 +7,8 @@
  * - Nothing is delayed while somebody waits for this manager's state.
  * - Once the collected entries are due, they stay due until all of them are applied. A backlog is
  *   therefore applied as fast as without the delay.
+ *
+ * Without the delay, one caller of `run` costs 9 % more CPU time (bench/payloads.ts).
  */
 import type { Entry } from '../../../raft/entry.ts';
 

@@ -14,6 +14,8 @@
  * - As soon as the handler queues an immediate of its own, the run returns to the normal pace.
  * - Before the run skips a stored answer whose call has not been made, the handler gets all the
  *   turns that the bursts have saved. The handler may be reading a file on its way to that call.
+ *
+ * Without bursts, that chat needs ten times as long for a reply (`chats` in bench/streams.ts).
  */
 import type { HistoryEntry } from '../../model/steps/history.ts';
 import type { Clock } from '../../shared/clock.ts';

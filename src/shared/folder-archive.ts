@@ -34,8 +34,9 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { join, posix } from 'node:path';
-import { Readable } from 'node:stream';
+import type { Readable } from 'node:stream';
 import { setImmediate as nextTurn } from 'node:timers/promises';
+import { systemClock } from './clock.ts';
 import { createArchive, type Header, type NewEntry, readEntries } from './tar.ts';
 
 /** An entry breaks a rule of the format. Trying again does not help. */
@@ -75,9 +76,9 @@ let turnEndsAt = 0;
 
 /** Gives the event loop its turn, if synchronous calls have held it up for a while. */
 export function pace(): Promise<void> | undefined {
-  if (performance.now() < turnEndsAt) return undefined;
+  if (systemClock.nowMs() < turnEndsAt) return undefined;
   return nextTurn().then(() => {
-    turnEndsAt = performance.now() + TURN_MS;
+    turnEndsAt = systemClock.nowMs() + TURN_MS;
   });
 }
 
@@ -173,26 +174,7 @@ export async function packFolder(
   // The reader gets the error, even if it begins to read only afterwards.
   stream.on('error', () => {});
   fill().catch((error: Error) => stream.destroy(error));
-  const blocks = Readable.from(toBlocks(stream), { objectMode: false });
-  return blocks.on('error', () => {}).on('close', () => stream.destroy());
-}
-
-/**
- * PERF: each small file gives several tiny chunks, and each chunk would cost a write. The bytes of
- * gzip may also depend on how its input is cut, and equal files must give equal bytes.
- */
-async function* toBlocks(chunks: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
-  let pending: Buffer[] = [];
-  let bytes = 0;
-  for await (const chunk of chunks) {
-    pending.push(chunk);
-    for (bytes += chunk.length; bytes >= CHUNK_BYTES; bytes -= CHUNK_BYTES) {
-      const joined = pending.length === 1 ? (pending[0] as Buffer) : Buffer.concat(pending);
-      yield joined.subarray(0, CHUNK_BYTES);
-      pending = [joined.subarray(CHUNK_BYTES)];
-    }
-  }
-  yield Buffer.concat(pending);
+  return stream;
 }
 
 function toTarEntry(entry: FolderEntry): NewEntry {

@@ -30,6 +30,7 @@ export interface ArchiveRequest {
 }
 
 const MAX_NAMED_FOLDERS = 5;
+const BLOCK_BYTES = 1 << 20;
 
 /** Returns the archive in base64. Throws QuorateError `invalidRequest` or `bodyTooLarge`. */
 export async function buildArchive({
@@ -76,7 +77,7 @@ async function compress(files: Selection['files'], stdin: Uint8Array | undefined
   const chunks: Buffer[] = [];
   let bytes = 0;
   const tar = await packFolder(withParents(listEntries()));
-  await pipeline(tar, createGzip(), async (packed: AsyncIterable<Buffer>) => {
+  await pipeline(tar, toBlocks, createGzip(), async (packed: AsyncIterable<Buffer>) => {
     for await (const chunk of packed) {
       chunks.push(chunk);
       bytes += chunk.length;
@@ -90,6 +91,21 @@ async function compress(files: Selection['files'], stdin: Uint8Array | undefined
   if (bytes > MAX_ARCHIVE_BYTES)
     throw tooLarge(files, `have more than ${formatBytes(MAX_ARCHIVE_BYTES)} when packed`);
   return Buffer.concat(chunks);
+}
+
+/** The bytes of gzip may depend on how its input is cut, and equal files must give equal bytes. */
+async function* toBlocks(chunks: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
+  let pending: Buffer[] = [];
+  let bytes = 0;
+  for await (const chunk of chunks) {
+    pending.push(chunk);
+    for (bytes += chunk.length; bytes >= BLOCK_BYTES; bytes -= BLOCK_BYTES) {
+      const joined = pending.length === 1 ? (pending[0] as Buffer) : Buffer.concat(pending);
+      yield joined.subarray(0, BLOCK_BYTES);
+      pending = [joined.subarray(BLOCK_BYTES)];
+    }
+  }
+  yield Buffer.concat(pending);
 }
 
 function tooLarge(files: Selection['files'], problem: string): QuorateError {

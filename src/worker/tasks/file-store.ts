@@ -25,6 +25,7 @@ import { SUCCESS_RETENTION_MS } from './log-store.ts';
 import { roundToBlocks } from './stored-log.ts';
 
 const SWEEP_MS = 600_000;
+const MIN_WRITE_BYTES = 64 << 10;
 const PARTIAL = '.partial';
 /** With this ending, a worker of 0.15.0 deletes the archive of a failure, which it does not know. */
 const FAILED = `.failed${PARTIAL}`;
@@ -100,7 +101,7 @@ export class FileStore {
       }
     }
     async function* measure(archive: AsyncIterable<Buffer>) {
-      for await (const chunk of archive) {
+      for await (const chunk of joinSmallChunks(archive)) {
         bytes += chunk.length;
         if (bytes > roomBytes) throw tooLarge(roomBytes);
         hash.update(chunk);
@@ -214,6 +215,22 @@ export class FileStore {
     const name = `${epoch}-${toFileName(taskId)}.tar`;
     return join(this.#options.directory, hasFailed ? name + FAILED : name);
   }
+}
+
+/** PERF: each small file gives three tiny chunks, and each would cost a write (bench/files.ts). */
+async function* joinSmallChunks(chunks: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
+  const pending: Buffer[] = [];
+  let bytes = 0;
+  for await (const chunk of chunks) {
+    pending.push(chunk);
+    bytes += chunk.length;
+    if (bytes < MIN_WRITE_BYTES) continue;
+
+    yield pending.length === 1 ? chunk : Buffer.concat(pending);
+    pending.length = 0;
+    bytes = 0;
+  }
+  yield Buffer.concat(pending);
 }
 
 const tooLarge = (roomBytes: number): Error =>

@@ -89,7 +89,7 @@ const SYNONYMS: readonly (readonly string[])[] = [
 const isCommandName = (word: string): boolean => COMMANDS.some(({ name }) => name === word);
 
 /**
- * Suggests the right subcommand for a misspelt one. For a command that can also be used alone
+ * Names the subcommands after a misspelt one. For a command that can also be used alone
  * (`quorate managers remov m1`), commander would only complain about one argument too many.
  */
 function suggestSubcommand(command: Command): void {
@@ -102,19 +102,15 @@ function addSuggestion(command: Command, message: string, errorCode: string | un
   const isUnknown = errorCode === 'commander.unknownCommand';
   if (!isUnknown && errorCode !== 'commander.excessArguments') return message;
 
-  const [arg] = command.args;
-  const meant = findSynonym(command, arg ?? '') ?? findMisplacedCommand(command);
+  const [arg = ''] = command.args;
+  const meant = findSynonym(command, arg) ?? findMisplacedCommand(command);
   if (meant !== undefined) return `error: unknown command '${arg}'\n(Did you mean ${meant}?)`;
-  // For an unknown command, commander has already looked for a similar name.
-  if (isUnknown || arg === undefined) return message;
 
-  const names = command.commands.map((child) => child.name());
-  const suggestion = formatUnknownCommand(arg, names);
-  const takesArguments = command.registeredArguments.length > 0;
-  const resemblesSubcommand = suggestion.endsWith('?)');
-  if (!takesArguments || resemblesSubcommand) return suggestion;
+  // For an unknown command, commander has already looked for a similar name.
+  if (isUnknown) return message;
 
   // The word may have been meant as an argument, so commander's complaint stays.
+  const names = command.commands.map((child) => child.name());
   return `${message} ${command.name()} has no command '${arg}', but ${names.join(', ')}.`;
 }
 
@@ -129,29 +125,6 @@ function findMisplacedCommand(command: Command): string | undefined {
   const isTop = command.parent === null;
   const name = command.args.slice(0, isTop ? 2 : 1).find(isCommandName);
   return name === undefined ? undefined : shell`quorate ${name}`;
-}
-
-/**
- * Returns commander's error for an unknown command, with its "Did you mean". Commander does not
- * export that search, so this lets a temporary command with the same subcommands parse the word.
- */
-function formatUnknownCommand(word: string, names: readonly string[]): string {
-  let message = '';
-  const outputError = (text: string): void => {
-    message = text.trim();
-  };
-  const parser = new Command()
-    .exitOverride()
-    .showSuggestionAfterError()
-    .configureOutput({ outputError });
-  for (const name of names) parser.addCommand(new Command(name));
-
-  try {
-    parser.parse([word], { from: 'user' });
-  } catch {
-    // The error is expected, and `outputError` has captured its message.
-  }
-  return message;
 }
 
 async function main(argv: readonly string[]): Promise<number> {

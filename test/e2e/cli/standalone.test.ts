@@ -41,15 +41,15 @@ t.test('wrong usage and an unreachable cluster', async (t) => {
     [['run'], /^error \[usage\]: nothing to run: quorate run /],
     [
       ['managers', 'remov', 'm1'],
-      /^error \[usage\]: unknown command 'remov' \(Did you mean remove\?\)\n$/,
+      /^error \[usage\]: .* has no command 'remov', but .*remove/,
     ],
     [
       ['tokens', 'creat', 'x'],
-      /^error \[usage\]: unknown command 'creat' \(Did you mean create\?\)\n$/,
+      /^error \[usage\]: .* has no command 'creat', but .*create/,
     ],
     [
       ['nodes', 'drian', 'n1'],
-      /^error \[usage\]: unknown command 'drian' \(Did you mean drain\?\)\n$/,
+      /^error \[usage\]: .* has no command 'drian', but .*drain/,
     ],
     [['get', 'nodes'], /: unknown command 'get' \(Did you mean quorate nodes\?\)\n$/],
     [['drain', 'nodes', 'n1'], /: unknown command 'drain' \(Did you mean quorate nodes\?\)\n$/],

@@ -178,17 +178,8 @@ async function findTypoWarning(client: Client, name: string): Promise<string | n
   if (queues.some(({ settings }) => settings.limitedBy === name)) return null;
 
   const others = queues.map((queue) => queue.name).filter((other) => other !== name);
-  const { nearest } = await import('../../protocol/did-you-mean.ts');
-  const meant = nearest(name, others);
-  const isListed = queues.some((queue) => queue.name === name);
-  // The queue exists and resembles no other queue, so it is probably just empty.
-  if (meant === null && isListed) return null;
-
-  const advice =
-    meant === null
-      ? shell`If that is a typo, undo the pause with quorate queues resume ${name}.`
-      : `Did you mean ${meant}? If so, run ${shell`quorate queues pause ${meant}`}, and ${shell`quorate queues resume ${name}`}.`;
-  return `warning: the queue ${name} has no tasks, so this pause affects only tasks that are submitted to it later. ${advice}`;
+  const { didYouMean } = await import('../../protocol/did-you-mean.ts');
+  return `warning: the queue ${name} has no tasks${didYouMean(name, others) || '.'} This pause affects only tasks that are submitted later. To undo it, run ${shell`quorate queues resume ${name}`}`;
 }
 
 /** With --group, the subcommand runs `forGroup` instead of `act`, which changes the whole queue. */

@@ -49,7 +49,6 @@ export const command = (): Command =>
           : client.cluster.updateSettings(changes));
         if (flags.json === true) return printJson(view);
 
-        if (Object.keys(changes).length > 0) print(`${describeChanges(flags)}\n`);
         if (view.name) print(`name            ${view.name}`);
         print(`max-state-size  ${formatSize(view.maxStateBytes)}`);
         if (view.stateLimitBytes < view.maxStateBytes)
@@ -62,15 +61,3 @@ export const command = (): Command =>
         print(`\nauto-create-volumes  ${view.autoCreateVolumes}`);
       });
     });
-
-function describeChanges(flags: Flags): string {
-  const given = omitUndefined({
-    name: flags.name === '' ? '""' : flags.name,
-    'max-state-size': flags.maxStateSize,
-    'max-payload-storage': flags.maxPayloadStorage,
-    'auto-create-volumes': flags.autoCreateVolumes,
-  });
-  return Object.entries(given)
-    .map(([setting, value]) => `set ${setting} to ${value}`)
-    .join('\n');
-}

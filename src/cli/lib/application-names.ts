@@ -3,7 +3,6 @@ import type { Client } from '../../client/client.ts';
 import { type OwnedKind, qualify, toLocalName } from '../../model/application.ts';
 import { QuorateError } from '../../protocol/errors.ts';
 import { UsageError } from '../../terminal/exit.ts';
-import { printStderr } from '../../terminal/output.ts';
 import { parseId } from './flags/parse.ts';
 import { column, formatItems } from './text/table.ts';
 
@@ -23,7 +22,6 @@ export async function resolveId(
   const api = client[`${kind}s`];
   try {
     await api.get(name);
-    if (kind === 'service') await warnOfHiddenServices(client, name);
     return name;
   } catch (error) {
     if (!(error instanceof QuorateError && error.code === `${kind}NotFound`)) throw error;
@@ -41,17 +39,6 @@ export async function resolveId(
   if (needsApplication)
     throw new UsageError(`${kind} ${name} needs its application: write ${found.join(' or ')}`);
   return found[0] ?? name;
-}
-
-async function warnOfHiddenServices(client: Client, name: string): Promise<void> {
-  if (name.includes('.')) return;
-  const hidden = (await client.services.list())
-    .filter(({ id, application }) => id !== name && toLocalName(application, id) === name)
-    .map(({ id }) => id);
-  if (hidden.length > 0)
-    printStderr(
-      `warning [nameHidden]: ${name} is the service with exactly this id, which hides ${hidden.join(' and ')}: for that, write its whole id`,
-    );
 }
 
 /**

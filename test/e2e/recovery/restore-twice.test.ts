@@ -61,7 +61,7 @@ t.test('a second restore gives higher epochs, and each command says what it did'
 
   t.match(
     await read('settings', '--auto-create-volumes', 'true'),
-    /^set auto-create-volumes to true\n/,
+    /^auto-create-volumes +true$/m,
   );
   t.equal(await read('resume'), 'resumed the cluster\n');
   t.equal(await read('resume'), 'the cluster was not paused\n');

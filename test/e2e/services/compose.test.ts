@@ -221,12 +221,9 @@ async function checkApplication(t: Test): Promise<void> {
     for (const name of ['db', 'app']) await settle(name);
   });
 
-  await t.test('an exact id wins, with a warning', async (t) => {
+  await t.test('an exact id wins', async (t) => {
     await client.services.upsert('db', { image: IMAGE, replicas: 0 });
-    t.match(await cluster.cli('services', 'db'), {
-      stdout: /^service +db$/m,
-      stderr: /hides shop.db/,
-    });
+    t.match(await cluster.cli('services', 'db'), { stdout: /^service +db$/m });
     await client.services.delete('db');
   });
 

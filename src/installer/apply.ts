@@ -430,7 +430,7 @@ async function finishRestore(
   const isComplete = restore !== null && errors.length === 0;
 
   const record = { ...restored, atMostOnce: restore?.atMostOnce ?? restored.atMostOnce };
-  const outcome = await readOutcome(api, cluster, record, [
+  const outcome = await readOutcome(api, cluster, [
     ...(await volumes.describeBlocked()),
     ...(await volumes.describeUnknown()),
   ]);

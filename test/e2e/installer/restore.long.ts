@@ -305,7 +305,7 @@ await runInBed(async (bed) => {
       t.ok(phases.includes(phase), phase);
     t.match(
       result.stdout,
-      /addresses of the old managers: service shop\.legacy\. .*quorate resume\n$/s,
+      /addresses of the old managers, .*quorate resume\n$/s,
     );
 
     await quorate('backup', 'now');

@@ -10,7 +10,6 @@
 import { clusterDigest } from '../../../../src/client/access/fetch-ca.ts';
 import {
   describeRestore,
-  hasOldAddress,
   type Outcome,
 } from '../../../../src/installer/backups/outcome.ts';
 import {
@@ -128,28 +127,11 @@ t.test('an interrupted restore cannot continue with other options', async (t) =>
     ]);
 });
 
-t.test('a definition is named if it has the address of a manager that is gone', async (t) => {
-  const [old, current] = [[{ api: 'http://old:81' }], [{ api: 'https://10.0.0.1:7101' }]];
-  const isNamed = (text: string) => hasOldAddress({ env: { A: text } }, old, current);
-
-  t.same(
-    ['http://old:81', 'https://10.0.0.1:7101,https://10.0.0.11:7101', 'https://[fd00::1]:7101'].map(
-      isNamed,
-    ),
-    [true, true, true],
-  );
-  t.same(['https://10.0.0.1:7101', 'http://old:8100', 'https://db:5432'].map(isNamed), [
-    false,
-    false,
-    false,
-  ]);
-});
-
 t.test('the DNS records are changed before the work starts, but not for a drill', async (t) => {
   const cluster = { nodes: [] } as unknown as Outcome['cluster'];
-  const outcome = { cluster, blockedVolumes: [], stale: [], isPaused: true, pendingTasks: 0 };
+  const outcome = { cluster, blockedVolumes: [], isPaused: true, pendingTasks: 0 };
 
-  t.match(describeRestore(RECORD, outcome).join('\n'), /DNS records.*quorate resume$/s);
+  t.match(describeRestore(RECORD, outcome).join('\n'), /old managers.*DNS records.*quorate resume$/s);
   t.notMatch(describeRestore({ ...RECORD, isDrill: true }, outcome).join('\n'), /DNS/);
 
   const counted = describeRestore({ ...RECORD, atMostOnce: { pending: 3, running: 2 } }, outcome);

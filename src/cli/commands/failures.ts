@@ -3,7 +3,7 @@ import { type Command, Option } from 'commander';
 import type { Client } from '../../client/client.ts';
 import type { ErrorGroupList, FailureFilter } from '../../client/task-calls.ts';
 import type { ErrorGroup, FailureCount } from '../../model/tasks/error-groups.ts';
-import { pluralize } from '../../model/text/counts.ts';
+import { formatFirst, pluralize } from '../../model/text/counts.ts';
 import { EXIT, ExitError, UsageError } from '../../terminal/exit.ts';
 import {
   formatCount,
@@ -179,13 +179,8 @@ const formatGroups = (groups: readonly ShownGroup[]): string =>
 
 const MAX_NAMED = 10;
 
-function formatCounts(counts: readonly FailureCount[]): string {
-  const named = counts
-    .slice(0, MAX_NAMED)
-    .map(({ name, count }) => `${name} (${formatCount(count)})`);
-  const more = counts.length - named.length;
-  return named.join(', ') + (more > 0 ? ` and ${formatCount(more)} more` : '');
-}
+const formatCounts = (counts: readonly FailureCount[]): string =>
+  formatFirst(counts, MAX_NAMED, ({ name, count }) => `${name} (${formatCount(count)})`);
 
 /** Empty if all errors of the group have the same message. */
 function formatSamples({ samples }: ErrorGroup): string[] {

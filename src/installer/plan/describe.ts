@@ -1,5 +1,5 @@
 /** Describes the steps of a plan, which `quorate cluster apply` prints before it begins. */
-import { pluralize } from '../../model/text/counts.ts';
+import { formatFirst, pluralize } from '../../model/text/counts.ts';
 import type { TaskView } from '../../protocol/schemas/tasks.ts';
 import { formatTime } from '../../terminal/output.ts';
 import { runsManager } from '../layout.ts';
@@ -13,17 +13,12 @@ export type RunningTask = Pick<
 
 const MAX_LISTED = 5;
 
-function formatFirst(names: readonly string[]): string {
-  const listed = names.slice(0, MAX_LISTED).join(', ');
-  return names.length > MAX_LISTED ? `${listed}, and others` : listed;
-}
-
 const formatTaskIds = (tasks: readonly RunningTask[]): string =>
-  formatFirst(tasks.map(({ id }) => id));
+  formatFirst(tasks, MAX_LISTED, ({ id }) => id);
 
 function formatServiceIds(instances: readonly RunningTask[]): string {
   const ids = new Set(instances.map(({ id, serviceId }) => serviceId ?? id));
-  return formatFirst([...ids]);
+  return formatFirst([...ids], MAX_LISTED);
 }
 
 const survivesRestart = ({ run, exclusive }: RunningTask): boolean =>

@@ -10,7 +10,7 @@ import { describePayload } from '../../../model/tasks/payload.ts';
 import { formatPreemptor } from '../../../model/tasks/preemption.ts';
 import { formatSubtasks } from '../../../model/tasks/subtasks.ts';
 import { formatBytes } from '../../../model/text/bytes.ts';
-import { pluralize } from '../../../model/text/counts.ts';
+import { formatFirst, pluralize } from '../../../model/text/counts.ts';
 import { shell } from '../../../model/text/shell.ts';
 import type { WallTime } from '../../../model/time.ts';
 import { stringifyJson } from '../../../model/util/json-numbers.ts';
@@ -89,13 +89,8 @@ const formatResources = ({ cpuMillis, memoryMiB, slots }: TaskView['resources'])
 const MAX_SHOWN_DEPENDENCIES = 10;
 
 /** `a, b=failed`, as --depends-on takes them. */
-export function formatDependencies(dependsOn: NonNullable<TaskView['dependsOn']>): string {
-  const shown = dependsOn
-    .slice(0, MAX_SHOWN_DEPENDENCIES)
-    .map(({ id, on }) => (on === 'succeeded' ? id : `${id}=${on}`));
-  const more = dependsOn.length - shown.length;
-  return shown.join(', ') + (more === 0 ? '' : ` and ${formatCount(more)} more`);
-}
+export const formatDependencies = (dependsOn: NonNullable<TaskView['dependsOn']>): string =>
+  formatFirst(dependsOn, MAX_SHOWN_DEPENDENCIES, ({ id, on }) => on === 'succeeded' ? id : `${id}=${on}`);
 
 /** The options that are always shown, even if they have their default values. */
 const SHOWN_OPTIONS = [

@@ -43,7 +43,7 @@ const toAssetFile = (path: string): string => `${toJavaScript(basename(path))}.j
  * the code of each such thread is a chunk, which has the release in its name, and which
  * `keepChunks` keeps in memory.
  */
-export const toChunkFile = (path: string): string => `${basename(path, '.ts')}.${version}.cjs`;
+export const toChunkFile = (path: string): string => nameChunk(basename(path, '.ts'), version);
 
 /** The members of two object literals, for the code that replaces assets.ts. */
 const THREAD_LOADERS = THREADS.map((path) => `'${path}': () => require('./${toAssetFile(path)}')`);
@@ -197,7 +197,7 @@ async function bundleLibrary(folder: string, entries: Entries): Promise<OutputCh
     output: {
       dir: `${folder}/lib`,
       entryFileNames: '[name].cjs',
-      chunkFileNames: ({ name, moduleIds }) => nameChunk(name, moduleIds, version),
+      chunkFileNames: ({ name }) => nameChunk(name, version),
       intro: ({ fileName }) => (fileName === 'testing.cjs' ? START_CACHING : ''),
       postFooter: ({ fileName }) => (fileName === 'agent.cjs' ? FILES_OF_AGENT : ''),
       paths: { 'prom-client': './prom-client.cjs' },

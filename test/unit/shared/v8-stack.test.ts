@@ -7,7 +7,7 @@ const isUserFile = (file: string): boolean | undefined =>
   parseStack(`Error: no\n    at run (${file}:1:2)`)[0]?.isUser;
 
 t.test("Quorate's own frames do not count as the user's, wherever it is installed", async (t) => {
-  const chunk = nameChunk('worker-thread2', [], packageVersion());
+  const chunk = nameChunk('worker-thread2', packageVersion());
   for (const file of [
     `/opt/quorate/dist/lib/${chunk}`,
     `C:\\quorate\\dist\\lib\\${chunk}`,

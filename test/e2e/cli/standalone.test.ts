@@ -39,18 +39,9 @@ t.test('wrong usage and an unreachable cluster', async (t) => {
     [['frobnicate'], /^error \[usage\]: unknown command 'frobnicate'/],
     [['submit'], /^error \[usage\]: nothing to run/],
     [['run'], /^error \[usage\]: nothing to run: quorate run /],
-    [
-      ['managers', 'remov', 'm1'],
-      /^error \[usage\]: .* has no command 'remov', but .*remove/,
-    ],
-    [
-      ['tokens', 'creat', 'x'],
-      /^error \[usage\]: .* has no command 'creat', but .*create/,
-    ],
-    [
-      ['nodes', 'drian', 'n1'],
-      /^error \[usage\]: .* has no command 'drian', but .*drain/,
-    ],
+    [['managers', 'remov', 'm1'], /^error \[usage\]: .* has no command 'remov', but .*remove/],
+    [['tokens', 'creat', 'x'], /^error \[usage\]: .* has no command 'creat', but .*create/],
+    [['nodes', 'drian', 'n1'], /^error \[usage\]: .* has no command 'drian', but .*drain/],
     [['get', 'nodes'], /: unknown command 'get' \(Did you mean quorate nodes\?\)\n$/],
     [['drain', 'nodes', 'n1'], /: unknown command 'drain' \(Did you mean quorate nodes\?\)\n$/],
     [['workflows', 'logs', 'w'], /: unknown command 'logs' \(Did you mean quorate logs\?\)\n$/],

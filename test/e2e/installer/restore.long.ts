@@ -303,10 +303,7 @@ await runInBed(async (bed) => {
       'w1: starting',
     ])
       t.ok(phases.includes(phase), phase);
-    t.match(
-      result.stdout,
-      /addresses of the old managers, .*quorate resume\n$/s,
-    );
+    t.match(result.stdout, /addresses of the old managers, .*quorate resume\n$/s);
 
     await quorate('backup', 'now');
     // Each restore begins a timeline, which is part of a backup's key. The original cluster has one

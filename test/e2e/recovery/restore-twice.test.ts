@@ -59,10 +59,7 @@ t.test('a second restore gives higher epochs, and each command says what it did'
   }
   t.same(listed, ['once', 'begun']);
 
-  t.match(
-    await read('settings', '--auto-create-volumes', 'true'),
-    /^auto-create-volumes +true$/m,
-  );
+  t.match(await read('settings', '--auto-create-volumes', 'true'), /^auto-create-volumes +true$/m);
   t.equal(await read('resume'), 'resumed the cluster\n');
   t.equal(await read('resume'), 'the cluster was not paused\n');
   const first = await client.waitFor('once');

@@ -84,7 +84,10 @@ t.test('the command line sets, shows and filters; a full queue rejects', async (
   t.equal(await cli('tasks --queue mail --pending-reason paused --json'), '');
 
   const typo = await cluster.cli('queues', 'pause', 'maill');
-  t.match(typo.stderr, /^warning: the queue maill has no tasks; did you mean mail\? .* resume maill$/m);
+  t.match(
+    typo.stderr,
+    /^warning: the queue maill has no tasks; did you mean mail\? .* resume maill$/m,
+  );
   await cli('queues resume maill');
 
   t.notOk((await cluster.cli('queues', 'pause', 'mail')).stderr.includes('has no tasks'));

@@ -90,7 +90,9 @@ const MAX_SHOWN_DEPENDENCIES = 10;
 
 /** `a, b=failed`, as --depends-on takes them. */
 export const formatDependencies = (dependsOn: NonNullable<TaskView['dependsOn']>): string =>
-  formatFirst(dependsOn, MAX_SHOWN_DEPENDENCIES, ({ id, on }) => on === 'succeeded' ? id : `${id}=${on}`);
+  formatFirst(dependsOn, MAX_SHOWN_DEPENDENCIES, ({ id, on }) =>
+    on === 'succeeded' ? id : `${id}=${on}`,
+  );
 
 /** The options that are always shown, even if they have their default values. */
 const SHOWN_OPTIONS = [

@@ -8,10 +8,7 @@
  * refusals. A drill restores a copy beside the real cluster.
  */
 import { clusterDigest } from '../../../../src/client/access/fetch-ca.ts';
-import {
-  describeRestore,
-  type Outcome,
-} from '../../../../src/installer/backups/outcome.ts';
+import { describeRestore, type Outcome } from '../../../../src/installer/backups/outcome.ts';
 import {
   checkContinuation,
   checkOldManagers,
@@ -131,7 +128,10 @@ t.test('the DNS records are changed before the work starts, but not for a drill'
   const cluster = { nodes: [] } as unknown as Outcome['cluster'];
   const outcome = { cluster, blockedVolumes: [], isPaused: true, pendingTasks: 0 };
 
-  t.match(describeRestore(RECORD, outcome).join('\n'), /old managers.*DNS records.*quorate resume$/s);
+  t.match(
+    describeRestore(RECORD, outcome).join('\n'),
+    /old managers.*DNS records.*quorate resume$/s,
+  );
   t.notMatch(describeRestore({ ...RECORD, isDrill: true }, outcome).join('\n'), /DNS/);
 
   const counted = describeRestore({ ...RECORD, atMostOnce: { pending: 3, running: 2 } }, outcome);

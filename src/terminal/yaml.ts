@@ -32,7 +32,6 @@ export { isMap, isScalar, isSeq, type Node } from 'yaml';
 const MAX_DEPTH = 200;
 const TOO_DEEP = `it nests deeper than ${MAX_DEPTH} levels: flatten it`;
 const UNQUOTED_VARIABLE = 'not YAML: within [ ] or { }, put a word with ${NAME} in quotes';
-const CODE_FENCE = 'this line is a code fence of Markdown: remove the lines that begin with ```';
 const SECOND_DOCUMENT = 'a second YAML document begins here: remove the ---, or split the file';
 const NO_ANCHOR = 'there is no anchor with this name; put a value that begins with * in quotes';
 const NON_JSON_TAG = /:(binary|set|omap|pairs)$/;
@@ -97,9 +96,6 @@ export class YamlFile {
     if (problem === undefined) return;
 
     const [offset] = problem.pos;
-    // An indented fence may be a part of a text, unless the parser has stumbled over it.
-    const fenceOffset = text.startsWith('```', offset) ? offset : text.search(/^```/m);
-    if (fenceOffset >= 0) throw this.errorAt(fenceOffset, CODE_FENCE);
     if (text.startsWith('${', offset - 1)) throw this.errorAt(offset, UNQUOTED_VARIABLE);
     if (problem.code === 'MULTIPLE_DOCS') throw this.errorAt(offset, SECOND_DOCUMENT);
     if (problem.code === 'RESOURCE_EXHAUSTION') throw this.errorAt(offset, TOO_DEEP);

@@ -49,7 +49,7 @@ import {
 } from '../lib/processes/children.ts';
 import { formatOwnCommand, untilStopped } from '../lib/processes/lifetime.ts';
 import { formatAlert } from '../lib/text/describe.ts';
-import { formatCurl, formatDashboardHint, listTaskExamples } from '../lib/text/dev-hints.ts';
+import { formatDashboardHint, listTaskExamples } from '../lib/text/dev-hints.ts';
 
 interface Flags {
   managers: string;
@@ -400,7 +400,6 @@ Kill a manager (${SHELL.kill} PID) and watch; each of them serves the dashboard.
     const commands = [
       `${PROGRAM} status`,
       ...listTaskExamples(handlers, this.#flags.handlers === SAMPLE_HANDLERS),
-      formatCurl(address, needsToken),
     ];
     print(`
 Talk to it from another terminal:${exportHint}

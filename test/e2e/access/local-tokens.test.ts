@@ -85,7 +85,6 @@ t.test('only those who can read the files of the managers are admitted', async (
   );
   t.match(dev.stdout(), /run --handler greet /, 'dev suggests a handler that exists');
   t.notMatch(dev.stdout(), /sleep/);
-  t.match(dev.stdout(), /curl -H "authorization: Bearer \$\(cat ~\/\.quorate\/tokens\/127/);
   t.match(dev.stdout(), /browser: .*run .* dashboard\n/);
 
   await t.test('HTTP, at the leader and through each follower', async (t) => {

@@ -33,7 +33,7 @@ t.test('faulty YAML is a usage error', async (t) => {
     [`${'['.repeat(300)}${']'.repeat(300)}`, '2: it nests deeper than 200 levels', readers],
     [`${'['.repeat(20_000)}${']'.repeat(20_000)}`, '2: it nests deeper than 200 levels', readers],
     ['1\n---\nx: 2', '3: a second YAML document begins here', readers],
-    ['1\n```', '3: this line is a code fence', readers],
+    ['1\n```', '3: not YAML', readers],
     ['{ a: 1, b: 2, "a": 3 }', '2: not YAML: this key appears twice', readers],
     ['{ 1: a, "1": b }', '2: not YAML: this key appears twice', readers],
     ['{ <<: 1 }', '2: << takes a map', jsonReaders],
@@ -73,9 +73,9 @@ t.test('a merge adds only the missing keys, and the first of several maps wins',
   t.strictSame(parse('{ "<<": 1 }'), { '<<': 1 });
 });
 
-t.test('a fence around a file is named, and a fence within a text is kept', async (t) => {
+t.test('a fence around a file is refused, and a fence within a text is kept', async (t) => {
   for (const text of ['```yaml\na: 1\n```', '  ```\n  a: 1\n  ```'])
-    t.throws(() => parse(text), { message: /^1: this line is a code fence/ });
+    t.throws(() => parse(text), { message: /^1: not YAML/ });
   t.strictSame(parse('a: |\n  ```\n'), { a: '```\n' });
 });
 

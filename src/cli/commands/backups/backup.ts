@@ -93,17 +93,10 @@ export const command = (): Command =>
     .addCommand(keyCommand())
     .addCommand(ageIdentityCommand());
 
-/** Words that people expect to be commands, and what they should type instead. */
-const EXPECTED_COMMANDS: Readonly<Record<string, readonly string[]>> = {
-  'backup --help': ['help'],
-  'backup now': ['create', 'make', 'add', 'run', 'start', 'upload'],
-  'backup store': ['status', 'set', 'config'],
-  'backup inspect': ['show', 'info'],
-  'backup verify': ['check'],
-  'backup download': ['get'],
-  'backup delete': ['del', 'remove', 'prune'],
-  restore: ['restore'],
-};
+/** Words that people expect to be commands. */
+const EXPECTED_COMMANDS =
+  /^(help|create|make|add|run|start|upload|status|set|config|show|info|check|get|del|remove|prune|restore)$/;
+
 /**
  * These words are one letter away from a command, but they are more likely to be names of files.
  */
@@ -118,18 +111,11 @@ function rejectMistypedCommand(word: string, { force, dataDir }: Flags, self: Co
   if (force === true || dataDir !== undefined) return;
   if (!/^[a-z-]+$/i.test(word) || LIKELY_FILES.includes(word)) return;
 
-  const [expected] =
-    Object.entries(EXPECTED_COMMANDS).find(([, words]) => words.includes(word)) ?? [];
-  const similar = nearest(
-    word,
-    self.commands.flatMap((subcommand) => [subcommand.name(), ...subcommand.aliases()]),
-  );
-  const meant = expected ?? (similar && `backup ${similar}`);
-  if (meant === null) return;
-
-  throw new UsageError(
-    `unknown command '${word}'. Did you mean ${shell`quorate ${meant.split(' ')}`}? To write a backup to a file with that name, write ${shell`./${word}`}`,
-  );
+  const names = self.commands.flatMap((subcommand) => [subcommand.name(), ...subcommand.aliases()]);
+  if (EXPECTED_COMMANDS.test(word) || nearest(word, names) !== null)
+    throw new UsageError(
+      `unknown command '${word}'. Use one of: ${names.join(', ')}. To write a backup to a file with that name, write ${shell`./${word}`}`,
+    );
 }
 
 const inspectCommand = (): Command =>

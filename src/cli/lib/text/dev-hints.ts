@@ -22,15 +22,6 @@ export function listTaskExamples(
   return examples.map((example) => `${formatOwnCommand()} ${example}`);
 }
 
-/** `needsToken` says whether the manager at `address` requires its local token. */
-export function formatCurl(address: string, needsToken: boolean): string {
-  // In Windows PowerShell, `curl` is another command.
-  const curl = isWindows ? 'curl.exe' : 'curl';
-  const { hostname, port } = new URL(address);
-  const header = `-H "authorization: Bearer $(cat ~/.quorate/tokens/${hostname}-${port})" `;
-  return `${curl} ${needsToken ? header : ''}${address}/v1/cluster`;
-}
-
 /** How to reach the dashboard. A browser cannot read the file with the local token. */
 export function formatDashboardHint(address: string, needsToken: boolean): string {
   const command = `run ${formatOwnCommand()} dashboard`;

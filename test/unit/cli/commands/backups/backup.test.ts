@@ -15,20 +15,10 @@ async function getError(...args: string[]): Promise<string> {
 }
 
 t.test('a mistyped command writes no file', async (t) => {
-  for (const [word, meant] of Object.entries({
-    lsit: 'backup list',
-    List: 'backup list',
-    verfy: 'backup verify',
-    stroe: 'backup store',
-    keys: 'backup key',
-    remove: 'backup delete',
-    status: 'backup store',
-    help: 'backup --help',
-    restore: 'restore',
-  }))
-    t.equal(
+  for (const word of 'lsit List verfy stroe keys remove status help restore'.split(' '))
+    t.match(
       await getError(word),
-      `unknown command '${word}'. Did you mean quorate ${meant}? To write a backup to a file with that name, write ./${word}`,
+      new RegExp(`^unknown command '${word}'. Use one of: .*list.* write \\./${word}$`),
     );
 
   const backup = (await program(['backup'])).commands.find(

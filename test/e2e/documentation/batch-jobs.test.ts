@@ -48,7 +48,7 @@ t.test('the sweep returns a file for each line', async (t) => {
     const repaired = readFileSync(script, 'utf8');
     writeFileSync(script, `${repaired}assert rate < 3.9\n`);
     rmSync(join(folder, 'results'), { recursive: true });
-    await t.rejects(terminal.run(run, folder));
+    await t.rejects(terminal.run(run, folder), { message: /1 failed/ });
 
     writeFileSync(script, repaired);
     const [repair = ''] = findCommands('Repair a failure');

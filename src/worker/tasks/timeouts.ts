@@ -1,5 +1,5 @@
 import type { Clock } from '../../shared/clock.ts';
-import { Attempt } from './attempt.ts';
+import type { Attempt } from './attempt.ts';
 
 type Stop = (epoch: number, cause: 'drain' | 'timeout') => void;
 

@@ -19,11 +19,11 @@ import {
   planScheduleRemovals,
   planServiceRemovals,
 } from '../../../services/application-changes.ts';
-import { FileNames } from '../../../services/application-names.ts';
+import type { FileNames } from '../../../services/application-names.ts';
 import { releaseLoad } from '../../../services/capacity-forecast.ts';
 import { checkDependencies, createServiceFinder } from '../../../services/dependencies.ts';
 import { type Change, chooseAction, diff } from '../../../services/diff.ts';
-import { FileSecrets } from '../../../services/file-secrets.ts';
+import type { FileSecrets } from '../../../services/file-secrets.ts';
 import type { FoundService } from '../../../services/run-config.ts';
 import { diffNewSchedule, diffSchedules } from '../../../services/schedule-diff.ts';
 import { withSingleNodeDefaults } from '../../../services/single-node.ts';

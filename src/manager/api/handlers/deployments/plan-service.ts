@@ -22,7 +22,7 @@ import {
   keyFiles,
   SERVICE_SHAPE,
 } from '../../../services/diff.ts';
-import { FileSecrets } from '../../../services/file-secrets.ts';
+import type { FileSecrets } from '../../../services/file-secrets.ts';
 import { describeMemoryLimit, describePorts, describeTag } from '../../../services/notes.ts';
 import { checkNewServiceId } from '../../../services/rights.ts';
 import type { ServiceFinder } from '../../../services/run-config.ts';

@@ -1,4 +1,4 @@
-import type { FastifyInstance, FastifyReply, FastifyRequest, HTTPMethods } from 'fastify';
+import type { FastifyInstance } from 'fastify';
 import { asksForPage } from '../../../protocol/dashboard-pages.ts';
 import { QuorateError } from '../../../protocol/errors.ts';
 import type { Route } from '../../../protocol/routes/route.ts';
@@ -12,17 +12,6 @@ const OTHER_PATHS = [
   '/metrics',
   '/v1/openapi.json',
   ...Object.keys(DASHBOARD_FILES),
-];
-
-const ROUTED_METHODS: readonly HTTPMethods[] = [
-  'GET',
-  'HEAD',
-  'POST',
-  'PUT',
-  'PATCH',
-  'DELETE',
-  'OPTIONS',
-  'TRACE',
 ];
 
 const METHODS_BY_PATH: ReadonlyMap<string, ReadonlySet<string>> = methodsByPath();
@@ -42,27 +31,6 @@ function methodsByPath(): Map<string, Set<string>> {
  * before it called a not-found handler.
  */
 export function registerFallbacks(app: FastifyInstance): void {
-  for (const url of METHODS_BY_PATH.keys()) {
-    const methods = getAllowedMethods(url);
-    const allow = methods.join(', ');
-    const reject = (request: FastifyRequest, reply: FastifyReply): void => {
-      reply.header('allow', allow);
-      throw new QuorateError(
-        'methodNotAllowed',
-        `${request.method} is not allowed here: use ${allow}`,
-      );
-    };
-
-    app.route({
-      method: ROUTED_METHODS.filter((method) => !methods.includes(method)),
-      url,
-      // `name` is the route's label in the metrics, and `need` is the role that it requires.
-      config: { name: 'other', need: 'anybody' } as object,
-      onRequest: async (request, reply) => reject(request, reply),
-      handler: reject,
-    });
-  }
-
   app.addHook('onRequest', (request, reply, done) => {
     if (!request.is404) return done();
     const { method, url } = request;
@@ -73,7 +41,6 @@ export function registerFallbacks(app: FastifyInstance): void {
       return done(new QuorateError('routeNotFound', detail));
     }
 
-    // A known path arrives here with a method that fastify does not route, such as WebDAV's.
     reply.header('allow', allow);
     done(new QuorateError('methodNotAllowed', `${method} is not allowed here: use ${allow}`));
   });

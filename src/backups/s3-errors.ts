@@ -100,13 +100,9 @@ export function explainStoreError(
     );
 
   // Garage reports a full quota as AccessDenied, and Backblaze B2 does the same for its caps.
-  if (name === 'QuotaExceeded' || /\bquota (is reached|exceeded)/i.test(message))
+  if (name === 'QuotaExceeded' || /\b(quota is reached|(quota|cap) exceeded)/i.test(message))
     return misconfigured(
       `the quota of ${store} is used up (${quoted}). Raise the quota, or free some space with quorate backup delete`,
-    );
-  if (/\bcap exceeded/i.test(message))
-    return misconfigured(
-      `the account of ${store} has reached a cap (${quoted}). Raise that cap at the provider`,
     );
   if (name === 'ObjectLockedByBucketPolicy')
     return denied(
@@ -129,19 +125,10 @@ export function explainStoreError(
   );
 }
 
-/**
- * Says why a store has refused a request to a presigned URL, given the response's body and its
- * header `Date`. The URL has the time of the leader, which has signed it just before the request.
- */
-export function describeRefusal(url: string, body: string, date = ''): string {
+/** Says why a store has refused a request to a presigned URL, given the response's body. */
+export function describeRefusal(body: string): string {
   const code = /<Code>(\w+)</.exec(body)?.[1];
   // A message that repeated the URL's query would give away the signature.
   const message = /<Message>([^<?\n]+)/.exec(body)?.[1]?.slice(0, MAX_QUOTED_CHARS);
-  const words = [code, message].filter(Boolean).join(': ');
-
-  const stamp = new URL(url).searchParams.get('X-Amz-Date') ?? '';
-  const signedAt = Date.parse(stamp.replace(/^(....)(..)(..T..)(..)/, '$1-$2-$3:$4:'));
-  if (Math.abs(signedAt - Date.parse(date)) > MAX_SKEW_MS)
-    return `${words} (a clock is wrong: the leading manager has ${new Date(signedAt).toUTCString()}, but the store has ${date}. Correct the clock)`;
-  return words;
+  return [code, message].filter(Boolean).join(': ');
 }

@@ -1,4 +1,3 @@
-import { totalmem } from 'node:os';
 import { getDiskSize } from '../../storage/write-buffer.ts';
 import { readFileLimits } from '../../system/file-limits.ts';
 import { DEFAULT_EVENT_RETENTION } from '../cluster/state/events/recorder.ts';
@@ -59,9 +58,7 @@ export function warnOfSmallHeap(
     if (hasWarned || stateBytes(state) <= heapCapacityBytes) return;
     hasWarned = true;
 
-    // Without a limit from a container or a systemd unit, Node.js returns 0 or a huge number.
-    const memoryBytes = Math.min(totalmem(), process.constrainedMemory() || totalmem());
-    const advice = adviseHeap(heapCapacityBytes, state.settings.maxStateBytes, memoryBytes);
+    const advice = adviseHeap(state.settings.maxStateBytes);
     const text = `The heap of manager ${name} holds a state of ${formatMiB(heapCapacityBytes)}, but the stored state is larger, so the manager may run out of memory. ${advice}`;
     logger.log('warn', text, { code: 'heapTooSmall' });
   };

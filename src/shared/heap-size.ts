@@ -45,7 +45,7 @@ export const getFreeHeapBytes = (): number =>
   getOldSpaceBytes() - getHeapStatistics().used_heap_size;
 
 /** What --max-old-space-size-percentage stands for, or 0. It wins wherever the flags stand. */
-export function getBytesByPercentage(): number {
+function getBytesByPercentage(): number {
   const percentage = getNumberFlag('max-old-space-size-percentage');
   if (percentage === 0) return 0;
 

@@ -126,10 +126,5 @@ export function findFoundingProblem(
       return `--initial-cluster gives ${api} twice: each manager needs its own address`;
   }
   if ([0, 1, 3, 5].includes(listed.length)) return null;
-
-  const reason =
-    listed.length % 2 === 0
-      ? `an even number tolerates no more failures than ${listed.length - 1} and needs one more for a majority`
-      : 'more than five only makes every write slower';
-  return `--initial-cluster names ${listed.length} managers: a cluster is bootstrapped by one, three or five (${reason})`;
+  return `--initial-cluster names ${listed.length} managers: a cluster is bootstrapped by one, three or five`;
 }

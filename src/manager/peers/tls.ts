@@ -1,8 +1,5 @@
 import type { TLSSocket } from 'node:tls';
-import {
-  type CertificateSubject,
-  parseCertificateSubject,
-} from '../../protocol/certificate-subject.ts';
+import { parseCertificateSubject } from '../../protocol/certificate-subject.ts';
 import type { Clock } from '../../shared/clock.ts';
 import { formatValidityError, isTimeError } from '../keys/certificate-time.ts';
 import type { RejectionCode } from './handshake.ts';
@@ -49,12 +46,6 @@ export function checkCertificate(
   if (isExpectedManager) return null;
   return [
     'certificateUntrusted',
-    `its certificate belongs to ${describeHolder(holder)}, not to the manager with the server id ${serverId}`,
+    `its certificate is not that of the manager with the server id ${serverId} in cluster ${clusterId}`,
   ];
-}
-
-function describeHolder(holder: CertificateSubject | null): string {
-  if (holder === null) return 'no manager';
-  const kind = holder.kind === 'manager' ? 'the manager with the server id' : holder.kind;
-  return `${kind} ${holder.name} of cluster ${holder.clusterId}`;
 }

@@ -1,5 +1,3 @@
-import { getBytesByPercentage } from '../../shared/heap-size.ts';
-
 const MEBI = 1 << 20;
 /** The heap that a manager needs besides its state: for code, connections and requests. */
 const BASE_BYTES = 96 * MEBI;
@@ -14,21 +12,12 @@ export const computeHeapCapacity = (oldSpaceBytes: number): number =>
 export const formatMiB = (bytes: number): string => `${Number((bytes / MEBI).toFixed(1))} MiB`;
 
 /**
- * Says how a manager can hold a state of `wantedBytes`, or as much of that state as its machine
- * allows. The heap gets at most half of the memory, because the kernel would kill a manager whose
- * heap leaves no room for buffers and LevelDB.
+ * Says how a manager can hold a state of `wantedBytes`. The heap may take only half of the memory,
+ * because the kernel would kill a manager whose heap leaves no room for buffers and LevelDB.
  */
-export function adviseHeap(
-  capacityBytes: number,
-  wantedBytes: number,
-  memoryBytes: number,
-): string {
-  const heapBytes = Math.min(wantedBytes * HEAP_PER_STATE_BYTE + BASE_BYTES, memoryBytes / 2);
-  const heapMiB = Math.floor(heapBytes / MEBI);
-  const conflict = getBytesByPercentage() > 0 ? ', without --max-old-space-size-percentage' : '';
-  return computeHeapCapacity(heapMiB * MEBI) > capacityBytes
-    ? `Start the manager with NODE_OPTIONS=--max-old-space-size=${heapMiB}${conflict}.`
-    : 'Give the manager more memory, and a heap of half of that memory.';
+export function adviseHeap(wantedBytes: number): string {
+  const heapMiB = Math.floor((wantedBytes * HEAP_PER_STATE_BYTE + BASE_BYTES) / MEBI);
+  return `For a state of ${formatMiB(wantedBytes)}, it needs NODE_OPTIONS=--max-old-space-size=${heapMiB}, and twice that much memory.`;
 }
 
 /**

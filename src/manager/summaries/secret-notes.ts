@@ -78,20 +78,13 @@ function adviseOnNewValues(
     (id) =>
       shell`quorate secrets revert ${toSecretArguments(id)} --to ${oldPins?.[id] ?? 'VERSION'}`,
   );
-  const sets = changed.map((id) => shell`quorate secrets set ${toSecretArguments(id)}`);
-  const restart = shell`quorate services restart ${serviceId}`;
-
-  const cause = `This version had a new value of ${formatNames(changed)}`;
-  const ifRevoked = `If the new value is right and the old value is revoked, run: ${restart}`;
-  const ifWrong = `If the new value is wrong and the old value still works, run: ${reverts.join('; ')}`;
-  const ifBoth = `If the new value is wrong and the old value is revoked, enter the right value with: ${sets.join('; ')}`;
-
-  if (!isRolledBack)
-    return [cause, ifWrong, ifBoth, 'In both cases, apply the file again afterwards'];
+  const restored = isRolledBack ? ', and the old one is restored' : '';
+  const retry = isRolledBack
+    ? shell`run: quorate services restart ${serviceId}`
+    : 'apply the file again';
   return [
-    `${cause}, and the old one is restored`,
-    ifRevoked,
-    ifWrong,
-    `${ifBoth}; and then run: ${restart}`,
+    `This version had a new value of ${formatNames(changed)}${restored}`,
+    `If the old value is revoked, correct the new value if necessary (quorate secrets set), and ${retry}`,
+    `If the old value still works, you can return to it with: ${reverts.join('; ')}`,
   ];
 }

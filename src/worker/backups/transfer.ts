@@ -46,7 +46,7 @@ async function send(
 
   const { statusCode = 0 } = response;
   if (statusCode < 300) return response;
-  const reason = describeRefusal(url, await text(response), response.headers.date);
+  const reason = describeRefusal(await text(response));
   throw new Error(
     `the store at ${host} has answered with the status ${statusCode} ${reason}`.trim(),
   );

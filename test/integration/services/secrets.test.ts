@@ -202,7 +202,7 @@ for (const volumes of [[], [{ name: 'data' }]])
       state: 'rolledBack',
       failure: {
         reason:
-          /revoked.*services restart shop.api.*wrong.*secrets revert shop A --to 1.*wrong.*revoked.*secrets set shop A/,
+          /revoked.*secrets set.*services restart shop.api.*still works.*secrets revert shop A --to 1/,
       },
     });
 

@@ -41,7 +41,7 @@ t.test("an error has the store's words, and advice that fits them", async (t) =>
       403,
       'AccessDenied',
       'Cannot upload files, storage cap exceeded.',
-      /storage cap exceeded.*Raise that cap/,
+      /storage cap exceeded.*Raise the quota/,
     ],
     [403, 'QuotaExceeded', '', /\(status 403 QuotaExceeded\)\. Raise the quota/],
     [401, 'Unauthorized', 'Unauthorized', /\(status 401 Unauthorized\)\. Check AWS_ACCESS_KEY_ID/],
@@ -59,15 +59,10 @@ t.test("an error has the store's words, and advice that fits them", async (t) =>
   }
 });
 
-t.test('the refusal of a presigned URL names a wrong clock, and never the signature', async (t) => {
+t.test('the refusal of a presigned URL quotes the store, but never the signature', async (t) => {
   const url = 'http://store/key?X-Amz-Date=20270105T120000Z&X-Amz-Signature=hidden';
   const body = toXml('AccessDenied', 'Request has expired');
-  const [now, later] = ['Tue, 05 Jan 2027 12:00:01 GMT', 'Tue, 05 Jan 2027 12:20:00 GMT'];
 
-  t.equal(describeRefusal(url, body, now), 'AccessDenied: Request has expired');
-  t.match(
-    describeRefusal(url, body, later),
-    /a clock is wrong: .* 12:00:00 GMT, but .* 12:20:00 GMT/,
-  );
-  t.notMatch(describeRefusal(url, toXml('Bad', `Cannot serve ${url}`)), /hidden/);
+  t.equal(describeRefusal(body), 'AccessDenied: Request has expired');
+  t.notMatch(describeRefusal(toXml('Bad', `Cannot serve ${url}`)), /hidden/);
 });

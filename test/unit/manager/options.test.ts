@@ -254,10 +254,10 @@ t.test('only a list of one, three or five distinct managers can found a cluster'
   const two = THREE.slice(0, 2);
 
   t.equal(judge(THREE), null);
-  t.match(judge(two), /names 2 managers: .* by one, three or five \(an even number/);
+  t.match(judge(two), /names 2 managers: .* by one, three or five/);
   t.match(
     judge([1, 2, 3, 4, 5, 6, 7].map((id) => `m${id}=127.0.0.1:710${id}`)),
-    /names 7 managers.*more than five/,
+    /names 7 managers.*one, three or five/,
   );
   t.match(judge([...two, 'm2=127.0.0.1:9']), /^--initial-cluster names m2 twice/);
   t.match(judge([...two, 'm3=127.0.0.1:7101']), /gives http:\/\/127.0.0.1:7101 twice/);

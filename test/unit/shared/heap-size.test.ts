@@ -59,12 +59,6 @@ t.test("a manager's thread holds as large a backlog as its process would", async
   t.same(measure('--max-old-space-size=256', '--max-semi-space-size=64'), [256, 256]);
 });
 
-t.test('the advised heap holds the limit, but takes at most half of the memory', async (t) => {
-  const advise = (heapMiB: number, memoryMiB: number): string =>
-    adviseHeap(computeHeapCapacity(heapMiB * MEBI), 1024 * MEBI, memoryMiB * MEBI);
-
-  t.match(advise(256, 8192), /--max-old-space-size=2656\./);
-  t.match(advise(256, 2048), /--max-old-space-size=1024\./);
-  t.match(advise(128, 512), /--max-old-space-size=256\./);
-  t.match(advise(256, 512), /^Give the manager more memory/);
+t.test('the advised heap holds the limit, and takes half of the memory', async (t) => {
+  t.match(adviseHeap(1024 * MEBI), /--max-old-space-size=2656, and twice that much memory/);
 });

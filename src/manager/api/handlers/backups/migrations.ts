@@ -35,7 +35,7 @@ export function describeMigrations(
     .filter((service) => hasMigratedSince(state, service, backup))
     .map(
       (service) =>
-        `service ${service.id} has run its migration (beforeRollout) since the backup of ${name}. The restore undoes what that migration has changed in ${name}, and nothing will repeat the migration by itself. To repeat it after the restore, ${describeRemedy(service)}`,
+        `service ${service.id} has run its migration (beforeRollout) since the backup of ${name}. The restore undoes what that migration has changed in ${name}, and nothing will repeat the migration by itself. To repeat it after the restore, ${shell`run quorate services restart ${service.id} --migrate`}, or apply a version of the service that has the migration`,
     );
 }
 
@@ -52,14 +52,4 @@ function hasMigratedSince(state: ClusterState, service: Service, backup: BackupN
   const afterBackupMs = toWallTime(state.clockSegments, migration.finishedAt) - backup.createdAt;
   const isSameSecond = afterBackupMs >= 0 && afterBackupMs < 1000;
   return isSameSecond ? migration.revision > backup.revision : afterBackupMs > 0;
-}
-
-function describeRemedy(service: Service): string {
-  const { template, hold } = getVersion(service);
-  if (hold !== undefined) return "apply the service's file again";
-
-  const canRestart = template.beforeRollout !== undefined;
-  return canRestart
-    ? shell`run quorate services restart ${service.id} --migrate`
-    : 'apply a new version of the service that has the migration';
 }

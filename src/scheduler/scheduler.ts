@@ -23,8 +23,6 @@ import type { PlacementObserver, SchedulingClass } from '../cluster/state/entrie
 import type { ClusterState, NodeEntry } from '../cluster/state/state.ts';
 import type { AssignedPair } from '../model/command.ts';
 import type { NodeId } from '../model/ids.ts';
-import { schedulingQueueOf } from '../model/queue.ts';
-import type { TaskSpec } from '../model/task.ts';
 import type { ClusterTime } from '../model/time.ts';
 import { FirmReservations, withReserved } from './capacity/firm-reservations.ts';
 import { FirstWriters } from './capacity/new-volume-jobs.ts';
@@ -179,25 +177,6 @@ export class Scheduler implements PlacementObserver, PassContext {
       known.isFeasible = nodes.isFeasible(known.scope, schedulingClass);
     known.checkedAt = nodes.version;
     return known.isFeasible;
-  }
-
-  /**
-   * The limits of a queue may allow a start, and yet the task waits because that start is set aside
-   * for the holder of a reservation. Returns that holder, if there is one.
-   */
-  findHolderOfStart(spec: TaskSpec, nowMs: ClusterTime): TaskSpec | undefined {
-    const order = new TaskOrder(this.state, this.inFlight, nowMs);
-    if (!order.isLimited(schedulingQueueOf(spec)) || !order.allows(spec)) return undefined;
-
-    const urgent = this.reservations.firm.list('preemption').map(({ holder }) => holder);
-    if (urgent.some(({ id }) => id === spec.id)) return undefined;
-
-    const large = this.reservations.findAhead(spec).map((reservation) => reservation.spec);
-    for (const holder of [...urgent, ...large]) {
-      order.keepStart(holder, urgent.includes(holder) ? 'preemption' : 'largeTask');
-      if (!order.allows(spec)) return holder;
-    }
-    return undefined;
   }
 
   /** Tries parked tasks on the node again, although its load has not changed. */

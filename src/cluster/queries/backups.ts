@@ -153,12 +153,6 @@ export const listDeclaredVolumes = ({ volumes }: ClusterState): string[] =>
     .filter(({ name, policy }) => policy && volumes.byName.has(name))
     .map(({ name }) => name);
 
-/** The volumes that this node is backing up or restoring. */
-export const listBusyVolumes = ({ tasks, volumes }: ClusterState, nodeId: NodeId): string[] =>
-  [...volumes.backups.values()]
-    .filter(({ taskId }) => taskId !== null && tasks.get(taskId)?.status.nodeId === nodeId)
-    .map(({ name }) => name);
-
 export const hasHealthyInstance = (state: ClusterState, serviceId: string): boolean =>
   observeAll(state, serviceId).some((observed) => observed.state === 'healthy');
 

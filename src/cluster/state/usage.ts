@@ -218,11 +218,11 @@ function queueBytes(state: ClusterState, queue: string): number {
 }
 
 /** Whether the queue holds over half of the limit of the state, once it has grown by `bytes`. */
-export const isLargeQueue = (state: ClusterState, queue: string, bytes = 0): boolean =>
+const isLargeQueue = (state: ClusterState, queue: string, bytes = 0): boolean =>
   queueBytes(state, queue) + bytes > getStateLimit(state.settings) / 2;
 
 /** Whether this queue, if it is large, must leave the last tenth of the state to other queues. */
-export const mustLeaveSpace = (state: ClusterState, queue: string): boolean =>
+const mustLeaveSpace = (state: ClusterState, queue: string): boolean =>
   hasOtherQueue(state.queueUsage.taskBytes, queue) ||
   hasOtherQueue(state.schedules.countByQueue, queue);
 

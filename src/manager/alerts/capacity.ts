@@ -4,13 +4,7 @@
  */
 import { countKept } from '../../cluster/queries/tasks/retention.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
-import {
-  getNodeLimit,
-  isLargeQueue,
-  mustLeaveSpace,
-  payloadStorageBytes,
-  stateBytes,
-} from '../../cluster/state/usage.ts';
+import { getNodeLimit, payloadStorageBytes, stateBytes } from '../../cluster/state/usage.ts';
 import { type Alert, type AlertCode, createAlert } from '../../model/alert.ts';
 import { getStateLimit } from '../../model/settings.ts';
 import { KEPT_ALERT_SHARE, MAX_KEPT_SHARE } from '../leadership/controllers/kept-tasks.ts';
@@ -64,7 +58,6 @@ export function computeStateLimitAlerts({ host }: Leadership): Alert[] {
     'The state takes',
     stateBytes(state),
     getStateLimit(state.settings),
-    () => describeLargeQueue(state),
   );
   // A small heap lowers the limit, which matters only once the state comes near that limit.
   const ofHeaps = ofState.length === 0 ? [] : computeHeapAlerts(host);
@@ -108,23 +101,13 @@ function computeHeapAlerts(host: Leadership['host']): Alert[] {
   });
 }
 
-function describeLargeQueue(state: ClusterState): string {
-  const queue = [...state.queueUsage.taskBytes.keys()].find((name) => isLargeQueue(state, name));
-  if (queue === undefined) return '';
-  const rule = mustLeaveSpace(state, queue)
-    ? ', so new tasks for this queue are rejected once the state is 90% full'
-    : '';
-  return ` Queue ${queue} holds over half of the limit${rule}.`;
-}
-
 function warnIfNearlyFull(
   code: AlertCode,
   prefix: string,
   usedBytes: number,
   limitBytes: number,
-  describeCause = (): string => '',
 ): Alert[] {
   if (usedBytes < WARNING_SHARE * limitBytes) return [];
-  const text = `${prefix} ${formatMiB(usedBytes)} of ${formatMiB(limitBytes)}. When the limit is reached, submits are rejected and schedules wait. Add workers, cancel tasks, or raise the limit: see quorate settings.${describeCause()}`;
+  const text = `${prefix} ${formatMiB(usedBytes)} of ${formatMiB(limitBytes)}. When the limit is reached, submits are rejected and schedules wait. Add workers, cancel tasks, or raise the limit: see quorate settings.`;
   return [createAlert(code, null, text)];
 }

@@ -53,8 +53,8 @@ export function computeNodeProblemAlerts({ leadership }: Replica, query: AlertQu
 
     if (silentEngine !== undefined) silent.push(describeSilentEngine(node, silentEngine));
 
-    const [first, ...others] = volumeLeftovers.filter(({ error }) => error !== null);
-    if (first !== undefined) leftovers.push(describeLeftover(id, first, others.length));
+    const leftover = volumeLeftovers.find(({ error }) => error !== null);
+    if (leftover !== undefined) leftovers.push(describeLeftover(id, leftover));
 
     if (limitsContainerMemory === false && runsContainerWithMemoryLimit(node))
       unlimited.push(describeUnenforcedLimit(id));
@@ -73,13 +73,8 @@ function describeSilentEngine({ id, draining }: NodeEntry, address: string): Ale
 function describeLeftover(
   id: string,
   { path, error }: { readonly path: string; readonly error: string | null },
-  otherCount: number,
 ): Alert {
-  const more =
-    otherCount > 0
-      ? ` The files of other deleted volumes (${otherCount} more) also remain on that node.`
-      : '';
-  const text = `The files of a deleted volume remain in ${path} on node ${id} (${error}): remove that directory as root.${more}`;
+  const text = `The files of a deleted volume remain in ${path} on node ${id} (${error}): remove that directory as root.`;
   return createNodeAlert('volumeDataLeft', id, text);
 }
 

@@ -3,11 +3,9 @@
  * consists of the tasks of a queue that share a group name, such as a customer. In an ordered
  * queue, each group runs its tasks one after another, and a failed task can halt its group.
  */
-import { findMostHeldGroup } from '../../cluster/queries/queues/groups.ts';
 import { inScope, type Scope } from '../../model/access/scope.ts';
 import { type Alert, type AlertCode, createAlert, type DetailedAlert } from '../../model/alert.ts';
 import { hasGroupLimits, isFull } from '../../model/queue.ts';
-import { isFailure } from '../../model/tasks/attempts.ts';
 import { pluralize } from '../../model/text/counts.ts';
 import { formatDuration } from '../../model/text/durations.ts';
 import { shell } from '../../model/text/shell.ts';
@@ -25,7 +23,6 @@ import type { AlertQuery } from './sources.ts';
 const MAX_NAMED_QUEUES = 3;
 /** PERF: the search for the queue that holds the slots visits all running tasks. */
 const MAX_EXPLAINED_QUEUES = 10;
-const MAX_SAMPLED_GROUPS = 100;
 const GROUP_CODES: ReadonlySet<Bottleneck['code'] | undefined> = new Set([
   'perGroup',
   'groupLimits',
@@ -122,11 +119,7 @@ function listLateAlerts(
   const named = listed.slice(0, Math.min(lateCount, maxNamed));
   const alerts = named.map((queue, index) => {
     const isExplained = index < MAX_EXPLAINED_QUEUES;
-    return describeLate(
-      replica,
-      queue,
-      isExplained ? findStarvation(replica.state, queue, scope) : null,
-    );
+    return describeLate(queue, isExplained ? findStarvation(replica.state, queue, scope) : null);
   });
   if (lateCount > maxNamed) {
     const text = `${pluralize(lateCount - maxNamed, 'more queue is', 'more queues are')} late.`;
@@ -154,11 +147,10 @@ function describePaused(
 ): Alert[] {
   const alerts: Alert[] = [];
   for (const name of paused.slice(0, maxNamed)) {
-    const { bottleneck, backlog = 0 } = listed.find((queue) => queue.name === name) ?? {};
-    const state = bottleneck?.code === 'paused' ? bottleneck.detail : 'paused';
+    const { backlog = 0 } = listed.find((queue) => queue.name === name) ?? {};
     const waiting =
       backlog === 0 ? '' : `, and ${pluralize(backlog, 'task is waiting', 'tasks are waiting')}`;
-    alerts.push(createQueueAlert('queuePaused', `Queue ${name} is ${state}${waiting}.`, name));
+    alerts.push(createQueueAlert('queuePaused', `Queue ${name} is paused${waiting}.`, name));
   }
   const more = paused.length - maxNamed;
   if (more > 0) {
@@ -204,64 +196,7 @@ function describePausedGroups({ state }: Replica, scope: Scope, maxNamed: number
   });
 }
 
-/**
- * Returns a sentence that names the group that has been held back for longest by a per-group limit,
- * or an empty string if there is no such group.
- */
-function describeHeldGroup(replica: Replica, { name, bottleneck }: QueueView): string {
-  const { state } = replica;
-  const queue = state.queues.byName.get(name);
-  const isHeldByGroups = GROUP_CODES.has(bottleneck?.code);
-  if (queue === undefined || !isHeldByGroups) return '';
-
-  const group = findMostHeldGroup(state, queue, replica.clusterMs());
-  if (group === null) return '';
-
-  const paused = [...queue.pausedGroups].filter((other) => queue.heldGroups.has(other));
-  const others = queue.heldGroups.size - paused.length - 1;
-  const who =
-    others === 0
-      ? 'is held back'
-      : `and ${pluralize(others, 'other group', 'other groups')} are held back`;
-  return ` Group ${JSON.stringify(group.name)} ${who}. See the blocking tasks with: ${shell`quorate queues ${name} --groups`}`;
-}
-
-/**
- * Returns a sentence if most of the tasks that hold up an ordered queue have failed before. The
- * failures, and not the ordering, are then the cause of the delay. They can be too few or too far
- * apart to raise `queueFailing`.
- */
-function describeFailingOccupants({ state }: Replica, { name, bottleneck }: QueueView): string {
-  const queue = state.queues.byName.get(name);
-  if (queue === undefined || bottleneck?.code !== 'ordered') return '';
-
-  let sampled = 0;
-  let failing = 0;
-  for (const group of queue.heldGroups) {
-    const { first } = group;
-    if (first === null || queue.pausedGroups.has(group)) continue;
-    // While a retry is running, the failure is the attempt before the open one.
-    const ended = first.status.attempts.findLast(({ outcome }) => outcome !== null);
-    // A failure from before a manual retry (`retriedAt`) does not count.
-    const hasFailed =
-      ended !== undefined && ended.assignedAt >= first.status.retriedAt && isFailure(ended.outcome);
-    if (hasFailed || queue.retrying.has(first)) failing++;
-    sampled++;
-    if (sampled >= MAX_SAMPLED_GROUPS) break;
-  }
-  const areMostFailing = 2 * failing > sampled;
-  if (!areMostFailing) return '';
-
-  return ` ${nameOccupants(failing, sampled)} failing. See the errors with: ${shell`quorate failures --queue ${name}`}.`;
-}
-
-function nameOccupants(failing: number, sampled: number): string {
-  if (failing < sampled) return 'Most of the tasks that block the others are';
-  if (sampled === 1) return 'The task that blocks the others is';
-  return 'The tasks that block the others are';
-}
-
-function describeLate(replica: Replica, queue: QueueView, starvedBy: StarvedBy | null): Alert {
+function describeLate(queue: QueueView, starvedBy: StarvedBy | null): Alert {
   const { name, backlog, pendingReasons, oldestDueAgeMs, bottleneck } = queue;
   const cause = bottleneck == null ? '' : ` (${bottleneck.detail})`;
   const tasks = pluralize(
@@ -269,10 +204,13 @@ function describeLate(replica: Replica, queue: QueueView, starvedBy: StarvedBy |
     'task has been waiting',
     'tasks are waiting, the oldest',
   );
+  const groups = GROUP_CODES.has(bottleneck?.code)
+    ? shell` See the groups that are held back, and their blocking tasks, with: quorate queues ${name} --groups`
+    : '';
   const starvation = starvedBy === null ? '' : ` ${formatStarvation(starvedBy)}`;
   return createQueueAlert(
     'queueLate',
-    `Queue ${name} is late${cause}: ${tasks} for ${formatDuration(oldestDueAgeMs)}.${describeFailingOccupants(replica, queue)}${describeHeldGroup(replica, queue)}${starvation}`,
+    `Queue ${name} is late${cause}: ${tasks} for ${formatDuration(oldestDueAgeMs)}.${groups}${starvation}`,
     name,
   );
 }

@@ -1,14 +1,9 @@
 /* The alerts for volumes whose backups fail, are overdue, or have suddenly become much smaller. */
-import {
-  findLastBackup,
-  hasHealthyInstance,
-  listBusyVolumes,
-  MAX_BACKUPS_PER_NODE,
-} from '../../cluster/queries/backups.ts';
+import { findLastBackup, hasHealthyInstance } from '../../cluster/queries/backups.ts';
 import { findVolumeProblem } from '../../cluster/queries/volumes.ts';
 import { ALL_SERVICES } from '../../cluster/state/queues/paused.ts';
 import type { ClusterState } from '../../cluster/state/state.ts';
-import { inScope, type Scope } from '../../model/access/scope.ts';
+import { inScope } from '../../model/access/scope.ts';
 import { type Alert, createAlert } from '../../model/alert.ts';
 import { getDumpCommands } from '../../model/backups/volumes.ts';
 import { formatBytes } from '../../model/text/bytes.ts';
@@ -31,18 +26,13 @@ export function computeVolumeBackupAlerts(replica: Replica, query: AlertQuery): 
   const missed = statuses
     .filter(([, { state }]) => state === 'overdue' || state === 'failing')
     .slice(0, maxNamed)
-    .map(([name, status]) => toMissedAlert(replica, name, status, scope));
+    .map(([name, status]) => toMissedAlert(replica, name, status));
   const shrunk = statuses.flatMap(([name]) => findShrunkAlert(replica, name) ?? []);
 
   return [...missed, ...shrunk.slice(0, maxNamed)];
 }
 
-function toMissedAlert(
-  replica: Replica,
-  name: string,
-  status: VolumeBackupStatus,
-  scope: Scope,
-): Alert {
+function toMissedAlert(replica: Replica, name: string, status: VolumeBackupStatus): Alert {
   const { last, error, taskId } = status;
   const age =
     last === null
@@ -57,7 +47,7 @@ function toMissedAlert(
       `tasks/${taskId}`,
     );
 
-  const cause = explainDelay(replica.state, name, scope);
+  const cause = explainDelay(replica.state, name);
   return createAlert(
     'volumeBackupOverdue',
     name,
@@ -66,7 +56,7 @@ function toMissedAlert(
   );
 }
 
-function explainDelay(state: ClusterState, name: string, scope: Scope): string {
+function explainDelay(state: ClusterState, name: string): string {
   const { byName, backups } = state.volumes;
   const volume = must(byName.get(name), 'an overdue volume exists');
   const { taskId, failure, policy } = must(backups.get(name), 'an overdue volume has a record');
@@ -77,16 +67,10 @@ function explainDelay(state: ClusterState, name: string, scope: Scope): string {
   // A restored cluster is paused in this way until the user resumes it.
   if (state.paused.has(ALL_SERVICES)) return 'the cluster is paused';
 
-  const busy = listBusyVolumes(state, volume.nodeId);
-  if (busy.length >= MAX_BACKUPS_PER_NODE) {
-    const others = busy.map((other) => (inScope(scope, other) ? other : "another team's volume"));
-    return `node ${volume.nodeId} makes only ${MAX_BACKUPS_PER_NODE} backups at a time, and is still busy with ${others.join(' and ')}`;
-  }
-
   const commands = getDumpCommands(policy);
   if (commands && !hasHealthyInstance(state, commands.service))
     return `service ${commands.service}, which makes the dump, has no healthy instance`;
-  return failure?.reason ?? 'the next backup is about to begin';
+  return failure?.reason ?? `it waits for its turn on node ${volume.nodeId}`;
 }
 
 function findShrunkAlert(replica: Replica, name: string): Alert | null {

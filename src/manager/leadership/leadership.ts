@@ -55,12 +55,10 @@ import { workflowController } from './controllers/workflows.ts';
 import { BusyNodes } from './nodes/blocked-workers.ts';
 import { WaitingMachines } from './nodes/cloned-workers.ts';
 import { NodeFailures } from './nodes/failures.ts';
-import { HandlerHistory } from './nodes/handlers-seen.ts';
 import { Liveness, livenessOptions } from './nodes/liveness.ts';
 import { NeededImages } from './nodes/needed-images.ts';
 import { Arrivals } from './nodes/simultaneous-starts.ts';
 import { findBottleneck } from './queues/bottleneck.ts';
-import { PauseActors } from './queues/pause-actors.ts';
 import { listStoredBlockingQueues, StallWatch } from './queues/stall-watch.ts';
 import type { HandoffCache } from './state-for-next-leader.ts';
 import { BulkChanges } from './tasks/bulk-changes.ts';
@@ -164,7 +162,6 @@ export class Leadership implements ControllerContext {
     >
   >();
   readonly images: NeededImages;
-  readonly handlerHistory = new HandlerHistory();
   readonly time: ClusterClock;
   readonly nodeFailures = new NodeFailures();
   readonly host: LeadershipHost;
@@ -175,7 +172,6 @@ export class Leadership implements ControllerContext {
    * heartbeat notifications.
    */
   isNobodyReachable = false;
-  readonly #pauseActors = new PauseActors();
   readonly #controllers: readonly NamedController[];
   /** PERF: the controllers with `onEvent`. Each task causes several events. */
   readonly #listeners: readonly NamedController[];
@@ -204,7 +200,6 @@ export class Leadership implements ControllerContext {
 
     const alive = [...state.nodes.values()].filter((node) => node.state !== 'lost');
     this.liveness.begin(alive, handoffCache.silent(nowMs, config.timing.leaseMs), nowMs);
-    for (const node of alive) this.handlerHistory.update(node.id, node, state.nowMs);
 
     this.placement = callController(
       'placement',
@@ -308,7 +303,6 @@ export class Leadership implements ControllerContext {
 
   #nodeChanged(nodeId: NodeId, session: Session, nowMs: MonotonicTime): void {
     const node = this.host.state.nodes.get(nodeId);
-    this.handlerHistory.update(nodeId, node, this.host.state.nowMs);
 
     const isGone = node === undefined || node.state === 'lost';
     if (isGone) this.#forgetWorker(nodeId);
@@ -325,7 +319,6 @@ export class Leadership implements ControllerContext {
     this.arrivals.end(nodeId);
     this.registeredNodes.delete(nodeId);
     this.#forgetWorker(nodeId);
-    this.handlerHistory.update(nodeId, undefined, this.host.state.nowMs);
     this.watches.endNode(nodeId, { type: 'end', reason: 'nodeRemoved', leader: null });
   }
 
@@ -478,12 +471,11 @@ export class Leadership implements ControllerContext {
   }
 
   describeQueue(name: string): QueueView {
-    const { state, lookup } = this.host;
+    const { state } = this.host;
     const nowMs = this.time.nowMs();
     const context = createCauseContext(state, this.placement.scheduler, nowMs);
     const view = queueView(context, name);
-    const pausedBy = this.#pauseActors.find(state, lookup, name, nowMs);
-    const bottleneck = findBottleneck(context, view, pausedBy);
+    const bottleneck = findBottleneck(context, view);
     return {
       ...view,
       bottleneck,

@@ -150,7 +150,7 @@ function describeOnFollower(replica: Replica, name: string): QueueView {
   const nowMs = replica.clusterMs();
   const context = createCauseContext(state, null, nowMs);
   const view = queueView(context, name);
-  const bottleneck = findBottleneck(context, view, null);
+  const bottleneck = findBottleneck(context, view);
   const times = recorder.queueTimes.summarize(name, nowMs);
   const estimate = recorder.estimateEnd({ ...view, bottleneck }, nowMs);
   return { ...view, bottleneck, ...estimate, ...recorder.describe(state, name, nowMs), times };

@@ -13,9 +13,9 @@ import { findSpentQuota } from '../../cluster/state/queues/start-blockers.ts';
 import { dueAt } from '../../cluster/state/queues/waiting-tasks.ts';
 import type { ClusterState, TaskEntry } from '../../cluster/state/state.ts';
 import { findMissingGrantFlags } from '../../model/options/engine.ts';
-import { queueOf, schedulingQueueOf } from '../../model/queue.ts';
+import { schedulingQueueOf } from '../../model/queue.ts';
 import { SPENT_QUOTA_ADVICE } from '../../model/queues/rate-limit.ts';
-import { describeUnset, isSecretId, listSecretIds } from '../../model/secret.ts';
+import { describeUnset, listSecretIds } from '../../model/secret.ts';
 import { NO_DEVICES, type Task } from '../../model/task.ts';
 import { isJob } from '../../model/tasks/kind.ts';
 import { shell } from '../../model/text/shell.ts';
@@ -24,7 +24,6 @@ import type { Explanation } from '../../protocol/schemas/explanation.ts';
 import { formatResume } from '../../protocol/text/queues.ts';
 import type { ExplainContext } from './context.ts';
 import { formatAmount, formatConstraint, formatDevices, type ReasonCode } from './filters.ts';
-import { formatStartHolder } from './start-holder.ts';
 import {
   fitsNow,
   has,
@@ -35,8 +34,6 @@ import {
   type Verdict,
 } from './verdicts.ts';
 import { formatList, formatSecrets } from './wording.ts';
-
-const MAX_PRIORITY = 1000;
 
 const NOTHING_NEEDED =
   'Nothing is needed: a node is free, and the task will start there unless other tasks are ahead of it.';
@@ -55,17 +52,12 @@ export function advise(
   verdicts: readonly Verdict[],
   context: ExplainContext,
 ): string[] {
-  // The last start that the limits allow may be set aside for a task with a reservation.
-  const holder = formatStartHolder(task, context);
-  const help = holder === null ? adviseOnWaits(state, task, cause, context) : [];
+  const help = adviseOnWaits(state, task, cause, context);
 
   const onGeneralLack = adviseOnGeneralLack(state, task, verdicts);
   if (onGeneralLack !== null) return [...help, onGeneralLack];
 
-  if (verdicts.some(fitsNow)) {
-    if (holder !== null) return [`Wait until ${holder} has got its reserved node, or cancel it.`];
-    return help.length > 0 ? help : [NOTHING_NEEDED];
-  }
+  if (verdicts.some(fitsNow)) return help.length > 0 ? help : [NOTHING_NEEDED];
 
   help.push(
     ...adviseOnNodeStates(verdicts),
@@ -73,38 +65,15 @@ export function advise(
     ...adviseOnSize(task, verdicts),
   );
   if (help.length > 0) return help;
-  return [`Add a node with ${formatList(describeRequirements(task.schedulingClass))}.`];
+  return ['Remove the obstacles that are listed for one of the nodes, or add a node without them.'];
 }
 
-/** Suggests a higher priority, but only if that would put the task ahead of a competing task. */
-export function adviseOnPriority(
-  task: Task,
-  { pendingReason, position, competing, reservation }: Explanation,
-  verdicts: readonly Verdict[],
-): string[] {
-  if (pendingReason !== 'capacity' || verdicts.some(fitsNow)) return [];
-  // A priority would not help here: an instance has no priority, and a job can never go ahead of an
-  // instance.
-  if (!isJob(task.options) || (reservation !== null && !isJob(reservation))) return [];
-
-  const { priority } = task.options;
-  const holdsReservation = reservation?.taskId === task.id;
-  // For a task in a group, the position is only an estimate.
-  const isFirstInQueue = position === 1 && task.own.group === '';
-
-  const prioritiesToBeat: number[] = [];
-  for (const { queue, maxPriority } of competing) {
-    const winsTie = holdsReservation || (queue === queueOf(task) && isFirstInQueue);
-    const isAlreadyAhead = maxPriority === priority && winsTie;
-    if (maxPriority !== null && !isAlreadyAhead) prioritiesToBeat.push(maxPriority);
-  }
-  if (reservation !== null && !holdsReservation) prioritiesToBeat.push(reservation.priority);
-
-  // With no priority to beat, this is -Infinity, and there is no advice.
-  const needed = Math.max(...prioritiesToBeat) + 1;
-  if (needed <= priority || needed > MAX_PRIORITY) return [];
+/** A priority only decides between jobs that wait for room. An instance has none. */
+export function adviseOnPriority(task: Task, { pendingReason, competing }: Explanation): string[] {
+  const hasRivals = competing.some(({ pending }) => pending > 0);
+  if (pendingReason !== 'capacity' || !isJob(task.options) || !hasRivals) return [];
   return [
-    shell`Put it before the other pending tasks: quorate update ${task.id} --priority ${needed}.`,
+    shell`To put it before other pending tasks, give it a higher priority than theirs: quorate update ${task.id} --priority N.`,
   ];
 }
 
@@ -192,6 +161,22 @@ function adviseOnGeneralLack(
   return null;
 }
 
+/** What to do about a node that has this obstacle and no other. */
+const NODE_ADVICE: readonly (readonly [ReasonCode, (nodeId: string) => string])[] = [
+  ['nodeNotConnected', (id) => `Wait for the worker of node ${id} to connect again.`],
+  ['workerOutdated', (id) => `Upgrade the worker of node ${id}.`],
+  [
+    'nodeSlowed',
+    (id) =>
+      `Check the errors of node ${id}: the node will return to full speed once such tasks succeed there, or when its worker restarts.`,
+  ],
+  ['outOfScope', () => "Start a worker whose join token covers this task's queue and handler."],
+  ['nodeDraining', (id) => `Undrain node ${id}.`],
+  ['nodePaused', (id) => `Call worker.resume() on node ${id}.`],
+  ['nodeLost', (id) => `Bring the worker of node ${id} back.`],
+  ['noCapacity', (id) => `Start a worker for node ${id} again, with capacity.`],
+];
+
 /** Advises on the nodes that suit the task, but are busy, draining, lost or the like. */
 function adviseOnNodeStates(verdicts: readonly Verdict[]): string[] {
   const help: string[] = [];
@@ -199,40 +184,10 @@ function adviseOnNodeStates(verdicts: readonly Verdict[]): string[] {
   if (busy !== undefined)
     help.push(`Wait until tasks on node ${busy.node.id} or another busy node end, or add a node.`);
 
-  /** Adds the advice for the first node that has no other obstacle. */
-  const adviseOn = (code: ReasonCode, format: (nodeId: string) => string): void => {
+  for (const [code, format] of NODE_ADVICE) {
     const found = verdicts.find(hasOnly(code));
     if (found !== undefined) help.push(format(found.node.id));
-  };
-  const suffices = 'nothing else keeps the task from running there';
-
-  adviseOn(
-    'nodeNotConnected',
-    (id) => `Wait for the worker of node ${id} to connect again: ${suffices}.`,
-  );
-  adviseOn('workerOutdated', (id) => `Upgrade the worker of node ${id}: ${suffices}.`);
-  adviseOn(
-    'nodeSlowed',
-    (id) =>
-      `Check the errors of node ${id}: the node will return to full speed once such tasks succeed there, or when its worker restarts.`,
-  );
-  if (verdicts.some(hasOnly('outOfScope')) && !verdicts.some(isOnlyBusy))
-    help.push(
-      'Start a worker with a join token that covers the queue and the handler of this task.',
-    );
-  adviseOn('nodeDraining', (id) => `Undrain node ${id}: ${suffices}.`);
-  adviseOn('nodePaused', (id) => `Call worker.resume() on node ${id}: ${suffices}.`);
-
-  const lostNodes = verdicts.filter(hasOnly('nodeLost'));
-  const lost = lostNodes.find((verdict) => !hasUnknownSize(verdict)) ?? lostNodes[0];
-  if (lost !== undefined) {
-    const outlook = hasUnknownSize(lost) ? 'its capacity is not known until then' : suffices;
-    help.push(`Bring the worker of node ${lost.node.id} back: ${outlook}.`);
   }
-  adviseOn(
-    'noCapacity',
-    (id) => `Start a worker for node ${id} again, with capacity: ${suffices}.`,
-  );
   return help;
 }
 
@@ -256,21 +211,6 @@ function adviseOnSize({ options }: Task, verdicts: readonly Verdict[]): string[]
   return [
     `${subject} is large enough: add a node with at least ${formatSize(options)}, or request fewer resources.`,
   ];
-}
-
-/** Everything that a node must have to take the task. */
-function describeRequirements({ run, options }: Requirements): string[] {
-  const parts = [`at least ${formatSize(options)}`, describeCapability(run)];
-  // A secret with an id is stored by the cluster. The other secrets are files on the worker.
-  const secretFiles = options.secrets.filter((name) => !isSecretId(name));
-  if (secretFiles.length > 0) parts.push(formatSecrets(secretFiles));
-  return [...parts, ...options.constraints.map(formatConstraint)];
-}
-
-function describeCapability(run: Requirements['run']): string {
-  if (run.type === 'handler') return `the handler ${run.name}`;
-  if (run.type === 'exec') return 'permission to run programs (--allow exec)';
-  return 'permission to run containers (--allow container)';
 }
 
 /** `1 gpu, 2 cores and 1 slot` */

@@ -12,8 +12,6 @@ export interface ExplainContext {
   getRecentWaits(queue: string): Explanation['recentWaits'];
   /** Whether the caller may learn about the tasks of this queue. */
   canSee(queue: string): boolean;
-  /** Describes the workers that last had this handler, as in `3 had it until ...`, or is empty. */
-  describeFormerWorkers(name: string): string;
   /** Reads from disk how many unused signals of each name a task has. */
   listUnusedSignals(task: Task): readonly (readonly [name: string, count: number])[];
   /** Formats a cluster time. */
@@ -25,7 +23,6 @@ export const DEFAULT_CONTEXT: Omit<ExplainContext, 'nowMs'> = {
   scheduler: null,
   getRecentWaits: () => null,
   canSee: () => true,
-  describeFormerWorkers: () => '',
   listUnusedSignals: () => [],
   time: String,
 };

@@ -124,7 +124,7 @@ function explainScheduling(
     summary: summarizePending(state, task, cause, verdicts, context),
     unblock: [
       ...advise(state, task, cause, verdicts, context),
-      ...adviseOnPriority(task, standing, verdicts),
+      ...adviseOnPriority(task, standing),
     ],
     facts: [...basics.facts, ...describeSharing(task), ...describeStanding(task, standing)],
     nodes: verdicts

@@ -18,18 +18,19 @@ import { getShownLimit } from '../../model/tasks/attempts.ts';
 import { shell } from '../../model/text/shell.ts';
 import type { ExplainContext } from './context.ts';
 import { formatDevices } from './filters.ts';
-import { formatStartHolder } from './start-holder.ts';
 import {
   fitsNow,
   has,
   hasOnly,
   isOnlyBusy,
-  KEEPS_LAST_ATTEMPT,
   listMissingSecrets,
   MAX_LISTED_NODES,
   type Verdict,
 } from './verdicts.ts';
 import { countOf, formatReason, formatSecrets } from './wording.ts';
+
+/** The obstacles of a node that has room, and will take the task later. */
+const PASSING_OBSTACLES = ['rolloutInProgress', 'nodeSlowed', 'handlerBusy'] as const;
 
 export function summarizePending(
   state: ClusterState,
@@ -50,9 +51,7 @@ export function summarizePending(
       'The worker process ended while this task was running, so the task must now run alone.',
     );
   if (verdicts.some(has('volumeBusy'))) sentences.push('Its volume has another writer.');
-  sentences.push(
-    describeGeneralLack(task, verdicts, context) ?? describeBestNodes(task, verdicts, context),
-  );
+  sentences.push(describeGeneralLack(task, verdicts) ?? describeBestNodes(task, verdicts, context));
 
   if (verdicts.length > MAX_LISTED_NODES)
     sentences.push(
@@ -72,8 +71,7 @@ function formatAttempts(task: Task): string {
 /** Describes a wait for a time, for a unique key, or for the end of a pause. */
 function describeWaits(state: ClusterState, task: TaskEntry, { time }: ExplainContext): string[] {
   const sentences: string[] = [];
-  if (task.queued === 'delayed')
-    sentences.push(`It waits until ${time(dueAt(task))} (${describeDelay(task)}).`);
+  if (task.queued === 'delayed') sentences.push(`It waits until ${time(dueAt(task))}.`);
 
   const keyHolder = state.uniqueKeys.getPredecessor(task);
   if (keyHolder !== null) {
@@ -112,18 +110,8 @@ function describeWaits(state: ClusterState, task: TaskEntry, { time }: ExplainCo
   return sentences;
 }
 
-/** Names the reason why a pending task is not due until `dueAt`. */
-function describeDelay(task: Task): string {
-  const due = dueAt(task);
-  if (task.status.backoffUntil === due) return 'the backoff after its last attempt';
-  return task.own.runAt === due ? 'its runAt' : 'its delay';
-}
-
 function describeLimits(task: TaskEntry, cause: WaitCause, context: ExplainContext): string[] {
   const { time, nowMs } = context;
-  // No limit is reached, but the last start may be set aside for a task that has reserved a node.
-  const holder = formatStartHolder(task, context);
-  if (holder !== null) return [`The next start that the limits allow is kept for ${holder}.`];
   if (cause.reason !== 'limit') return [];
 
   const sentences = [describeLimit(task, cause, context)];
@@ -181,18 +169,10 @@ function describeDeadline(task: Task, { time }: ExplainContext): string[] {
 function describeGeneralLack(
   { run, schedulingClass }: TaskEntry,
   verdicts: readonly Verdict[],
-  { describeFormerWorkers }: ExplainContext,
 ): string | null {
-  if (run.type === 'handler') {
-    const formerWorkers = describeFormerWorkers(run.name);
-    // This is also true without any node. The handler is then named only if a worker once had it.
-    if (verdicts.every(has('handlerMissing'))) {
-      if (formerWorkers !== '') return `No worker has the handler ${run.name}; ${formerWorkers}.`;
-      if (verdicts.length > 0) return `No worker has the handler ${run.name}.`;
-    }
-  }
-
   if (verdicts.length === 0) return 'No node is registered.';
+  if (run.type === 'handler' && verdicts.every(has('handlerMissing')))
+    return `No worker has the handler ${run.name}.`;
   if (verdicts.every(has('secretMissing')))
     return `No worker has ${formatSecrets(listMissingSecrets(schedulingClass, verdicts))}.`;
   if (verdicts.every(has('devicesInsufficient')))
@@ -209,19 +189,11 @@ function describeBestNodes(
   const free = verdicts.filter(fitsNow).length;
   if (free > 0) return `${countOf(free, 'node')} of ${verdicts.length} could run it now.`;
 
-  const inRollout = verdicts.find(hasOnly('rolloutInProgress'));
-  if (inRollout !== undefined)
-    return `Node ${inRollout.node.id} has room, but ${inRollout.reasons[0]?.detail}.`;
-
-  const slowed = verdicts.find(hasOnly('nodeSlowed'));
-  if (slowed?.reasons.includes(KEEPS_LAST_ATTEMPT))
-    return `Node ${slowed.node.id} has room, but fails most such tasks, so this task keeps its last attempt for another node.`;
-  if (slowed !== undefined)
-    return `Node ${slowed.node.id} has room, but is slowed because such tasks have failed there.`;
-
-  const atLimit = verdicts.find(hasOnly('handlerBusy'));
-  if (atLimit !== undefined)
-    return `Node ${atLimit.node.id} has room, but the handler has reached its concurrency there.`;
+  for (const code of PASSING_OBSTACLES) {
+    const found = verdicts.find(hasOnly(code));
+    if (found !== undefined)
+      return `Node ${found.node.id} has room, but ${found.reasons[0]?.detail}.`;
+  }
 
   const busy = verdicts.filter(isOnlyBusy).length;
   if (busy > 0)

@@ -43,8 +43,7 @@ const SLOWED: Reason = {
   detail:
     'the node is slowed: tasks of this kind fail there more often than on other nodes, so they are only started at intervals',
 };
-/** This reason has the same code as SLOWED, so the summary recognizes it by identity. */
-export const KEEPS_LAST_ATTEMPT: Reason = {
+const KEEPS_LAST_ATTEMPT: Reason = {
   code: 'nodeSlowed',
   detail: 'the node fails most such tasks, so this task keeps its last attempt for another node',
 };
@@ -147,18 +146,8 @@ export const hasOnly =
 export const hasUnknownSize = ({ node }: Verdict): boolean =>
   node.state === 'lost' && hasNoCapacity(node);
 
-/**
- * Returns the secrets that no worker has. If each secret exists somewhere, it returns the secrets
- * that are missing on the worker that lacks the fewest.
- */
-export function listMissingSecrets(
+/** The secrets of the task that are missing on any of the workers. */
+export const listMissingSecrets = (
   needed: Requirements,
   verdicts: readonly Verdict[],
-): readonly string[] {
-  const { secrets } = needed.options;
-  const lacking = verdicts.map(({ node }) => listMissingFiles(node, needed));
-  const unavailable = secrets.filter((name) => lacking.every((names) => names.includes(name)));
-  return unavailable.length > 0
-    ? unavailable
-    : lacking.reduce((min, names) => (names.length < min.length ? names : min), secrets);
-}
+): string[] => [...new Set(verdicts.flatMap(({ node }) => listMissingFiles(node, needed)))];

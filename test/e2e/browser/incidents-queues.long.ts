@@ -139,7 +139,7 @@ t.test('the causes of two incidents are near', async (t) => {
     const { page, wrong: pageErrors } = await openPage(browser, stuck.address);
     page.setDefaultTimeout(90_000);
 
-    const alert = page.getByRole('listitem').filter({ hasText: 'Group "acme" is held back' });
+    const alert = page.getByRole('listitem').filter({ hasText: 'groups that are held back' });
     await alert.getByRole('link').click();
     const row = page.locator('.groups tbody tr').first();
     // Of acme's 20 deliveries, 2 run, which is the limit of a group, and 18 wait.
@@ -165,7 +165,7 @@ t.test('the causes of two incidents are near', async (t) => {
 
     // The commands lead to the same cause.
     const { status, next } = await stuck.followStatus();
-    t.match(status, /Group "acme" is held back/);
+    t.match(status, /groups that are held back/);
     t.match(next, /^acme +2 +18 +0 .* acme-0 \(for /m);
     t.match(await stuck.run('queues', 'deliver', '--group', 'acme'), /running task +acme-1/);
     t.match(

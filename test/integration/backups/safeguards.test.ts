@@ -165,17 +165,14 @@ t.test('a changed restore command begins no backup, but the plan names it', asyn
   t.match((await planRestore(cluster)).warnings, [/the restore command of shop\.db has changed/]);
 });
 
-t.test('the alert about a backup that waits for other backups names them', async (t) => {
+t.test('the alert about a backup that waits for other backups says so', async (t) => {
   const volumes = ['a', 'b', 'c'].map((name) => ({ name }));
   const hourly = { a: { live: true }, b: { live: true } };
   const cluster = await open(hourly, { db: { ...DB, volumes } });
   await apply(cluster, { ...hourly, c: { live: true, every: '1s' } }, { db: { ...DB, volumes } });
   await cluster.elapse(32_000);
 
-  t.match(await listAlerts(cluster), [{ text: /still busy with shop\.a and shop\.b/ }]);
-  t.match(await listAlerts(cluster, callerOf('read', ['shop.c'])), [
-    { text: /with another team's volume and another/ },
-  ]);
+  t.match(await listAlerts(cluster), [{ text: /waits for its turn on node/ }]);
 });
 
 t.test('the first archive waits for its writer, but only for one interval', async (t) => {

@@ -362,11 +362,9 @@ t.test(
     t.same(cluster.after(submit('rival', { queue: 'y' })), []);
     const rival = must(cluster.state.tasks.get(taskId('rival')), 'it waits');
     const { scheduler } = cluster;
-    const { summary } = explain(cluster.state, rival, {
-      scheduler,
-      canSee: (name) => name === 'y',
-    });
-    t.match(summary, /is kept for a task of another queue/);
+    t.match(explain(cluster.state, rival, { scheduler }).unblock, [
+      /^Wait, or change concurrency with quorate queues set ses/,
+    ]);
 
     t.same(cluster.end('a'), ['+u']);
   },

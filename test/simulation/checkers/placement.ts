@@ -21,11 +21,13 @@ import {
 } from '../../../src/cluster/state/nodes/placement.ts';
 import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.ts';
 import type { ClusterState, NodeEntry, TaskEntry } from '../../../src/cluster/state/state.ts';
+import { schedulingQueueOf } from '../../../src/model/queue.ts';
 import { getVersion, toInstanceSpec } from '../../../src/model/service.ts';
 import { NO_VOLUMES, type Task, type TaskSpec } from '../../../src/model/task.ts';
 import { withOptions } from '../../../src/model/tasks/spec.ts';
 import type { ClusterTime } from '../../../src/model/time.ts';
 import type { Reservation } from '../../../src/scheduler/capacity/reservations.ts';
+import { TaskOrder } from '../../../src/scheduler/order/order.ts';
 import type { Scheduler } from '../../../src/scheduler/scheduler.ts';
 import { fail } from '../../support/simulated/failure.ts';
 import { isBeingStopped, PreemptionChecker } from './preemption.ts';
@@ -199,7 +201,7 @@ export function checkNothingCanStart(scheduler: Scheduler, nowMs = scheduler.sta
   };
 
   for (const task of due) {
-    if (scheduler.findHolderOfStart(task, nowMs) !== undefined) continue;
+    if (isStartSetAside(scheduler, task, nowMs)) continue;
     for (const node of state.nodes.values()) {
       if (
         !scheduler.isConnected(node.id) ||
@@ -274,4 +276,27 @@ export function watchPasses(
     check(() => checkNothingCanStart(scheduler, nowMs));
     return pairs;
   };
+}
+
+/**
+ * The limits of a queue may allow a start, and yet the task waits because that start is set aside
+ * for the holder of a reservation.
+ */
+function isStartSetAside(
+  { state, inFlight, reservations }: Scheduler,
+  spec: TaskSpec,
+  nowMs: ClusterTime,
+): boolean {
+  const order = new TaskOrder(state, inFlight, nowMs);
+  if (!order.isLimited(schedulingQueueOf(spec)) || !order.allows(spec)) return false;
+
+  const urgent = reservations.firm.list('preemption').map(({ holder }) => holder);
+  if (urgent.some(({ id }) => id === spec.id)) return false;
+
+  const large = reservations.findAhead(spec).map((reservation) => reservation.spec);
+  for (const holder of [...urgent, ...large]) {
+    order.keepStart(holder, urgent.includes(holder) ? 'preemption' : 'largeTask');
+    if (!order.allows(spec)) return true;
+  }
+  return false;
 }

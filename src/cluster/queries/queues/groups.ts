@@ -6,8 +6,7 @@
 import { inScope, type Scope } from '../../../model/access/scope.ts';
 import type { Task } from '../../../model/task.ts';
 import type { ClusterTime } from '../../../model/time.ts';
-import type { GroupEntry, QueueEntry } from '../../state/entries.ts';
-import { isGroupPaused } from '../../state/queues/groups.ts';
+import type { GroupEntry } from '../../state/entries.ts';
 import { dueSinceMs } from '../../state/queues/waiting-tasks.ts';
 import type { ClusterState } from '../../state/state.ts';
 
@@ -23,7 +22,7 @@ function findLongestWait(
   { queues }: ClusterState,
   { lanes }: GroupEntry,
   nowMs: ClusterTime,
-  maxTasks = MAX_SEARCHED_TASKS,
+  maxTasks: number,
 ): number {
   let oldestAt = nowMs;
   const perLane = Math.ceil(maxTasks / lanes.size);
@@ -59,33 +58,6 @@ export function sumGroupFigures(
     );
   }
   return sum;
-}
-
-/** `heldGroups` begins with the groups that have been held for longest, so a few are enough. */
-const SAMPLE = { groups: 200, tasks: 16 };
-
-/**
- * Among the named groups that their own limits or order hold back, the group with the longest wait.
- */
-export function findMostHeldGroup(
-  state: ClusterState,
-  { heldGroups }: QueueEntry,
-  nowMs: ClusterTime,
-): GroupEntry | null {
-  let found: GroupEntry | null = null;
-  let longestMs = -1;
-  let visited = 0;
-  for (const group of heldGroups) {
-    if (isGroupPaused(group)) continue;
-    const waitMs = findLongestWait(state, group, nowMs, SAMPLE.tasks);
-    if (waitMs > longestMs && group.name !== '') {
-      found = group;
-      longestMs = waitMs;
-    }
-    visited++;
-    if (visited === SAMPLE.groups) break;
-  }
-  return found;
 }
 
 /**

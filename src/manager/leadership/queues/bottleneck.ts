@@ -34,13 +34,11 @@ const MAX_SAMPLED_GROUPS = 200;
 export function findBottleneck(
   context: CauseContext,
   { name, backlog, pendingReasons, halted }: QueueView,
-  pausedBy: string | null,
 ): Bottleneck | null {
   const { state, nowMs } = context;
   if (state.paused.has(ALL_TASKS))
     return { code: 'clusterPaused', detail: 'the whole cluster is paused' };
-  if (state.paused.has(name))
-    return { code: 'paused', detail: pausedBy === null ? 'paused' : `paused by ${pausedBy}` };
+  if (state.paused.has(name)) return { code: 'paused', detail: 'paused' };
 
   const queue = state.queues.byName.get(name);
   if (queue === undefined) return null;

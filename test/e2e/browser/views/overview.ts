@@ -20,7 +20,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   const attention = page.getByRole('region', { name: 'Needs attention' });
   const late = attention.getByRole('listitem').filter({ hasText: 'Queue mail is late' });
   t.match(await late.innerText(), /rate limit: \d+ a /);
-  t.match(await attention.innerText(), /Queue reports is paused by \S+, and \d+ tasks are waiting/);
+  t.match(await attention.innerText(), /Queue reports is paused, and \d+ tasks are waiting/);
   const workflow = attention
     .getByRole('listitem')
     .filter({ hasText: /Workflow release-\d+ failed/ })

@@ -8,7 +8,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   const row = (name: string) =>
     page.getByRole('row').filter({ has: page.getByRole('link', { name, exact: true }) });
   t.match(await row('mail').innerText(), /rate limit: \d+ a /);
-  t.match(await row('reports').innerText(), /paused by \S+\s+0\s+24\s/);
+  t.match(await row('reports').innerText(), /paused\s+0\s+24\s/);
   t.match(await row('billing').locator('[data-title=Delayed]').innerText(), /^3,0\d\d$/);
   await demo.inspect(t, page, 'queues');
 
@@ -19,7 +19,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   await row('mail').hover();
   const place = (await names()).indexOf('mail');
   await client.queues.pause('mail');
-  await row('mail').getByText('paused by').waitFor();
+  await row('mail').locator('.queue-status', { hasText: 'paused' }).waitFor();
   t.equal((await names()).indexOf('mail'), place, 'no row moves under the pointer');
   await client.queues.resume('mail');
 
@@ -59,7 +59,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   // A queue can be paused and resumed on the overview, with the keyboard.
   await page.goto(demo.address);
   await page.getByRole('button', { name: 'Pause billing' }).press('Enter');
-  await row('billing').getByText('paused by').waitFor();
+  await row('billing').locator('.queue-status', { hasText: 'paused' }).waitFor();
   t.equal((await client.queues.get('billing')).paused, true);
 
   await page.keyboard.press('Enter');
@@ -149,7 +149,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
 
   const scoped = await demo.open('scoped', '/queues');
   await scoped.getByRole('button', { name: 'Pause mail' }).click();
-  await scoped.getByText('paused by mail-team').waitFor();
+  await scoped.locator('.queue-status', { hasText: 'paused' }).waitFor();
   await scoped.getByRole('button', { name: 'Resume mail' }).click();
   await scoped.getByRole('button', { name: 'Pause mail' }).waitFor();
   t.same(await scoped.getByRole('rowheader').allInnerTexts(), ['mail']);

@@ -29,7 +29,7 @@ t.test('a queue without a worker does not stop the schedule of another', async (
 
   t.match(
     (await cluster.call('getAlerts', {})).alerts.map(({ text }) => text).join(),
-    /Queue orphan holds over half of the limit, so new tasks for this queue are rejected/,
+    /The state takes .* When the limit is reached, submits are rejected/,
   );
 });
 

@@ -246,7 +246,7 @@ t.test(
     cluster.submit('large', { ...LARGE, queue });
     for (const id of ['s0', 's1', 's2', 's3']) cluster.submit(id, { queue });
     t.same([startsAfter(), startsAfter('s0')], [['s0'], ['s1']]);
-    t.match(explainTask('s2').summary, containing('kept for task large'));
+    t.match(explainTask('s2').summary, containing('The limit concurrency of queue limited'));
     t.notMatch(explainTask('s2').unblock.join(), containing('Nothing is needed'));
 
     cluster.submit('urgent', { queue, priority: 1 });

@@ -5,6 +5,7 @@
  * node has four slots, and a task is in the queue `work`. `canSee` limits a caller to some queues.
  */
 
+import { taskId } from '../../../../src/model/ids.ts';
 import { PENDING_REASONS } from '../../../../src/model/queue.ts';
 import type { ExplainContext } from '../../../../src/scheduler/explain/context.ts';
 import { explain } from '../../../../src/scheduler/explain/explain.ts';
@@ -177,31 +178,33 @@ t.test('explain does not deny the backlog that the limit of a group holds back',
   t.equal(explainTask(cluster, 'c').facts.at(-1), 'On the same nodes, queue work has 1 running.');
 });
 
-t.test('explain shows the reservation, and advises a priority only if it helps', async (t) => {
-  const cluster = new Cluster();
-  const advice = (id: string) => /priority.*/.exec(explainTask(cluster, id).unblock.join())?.[0];
-  cluster.register('n');
-  cluster.submit('running');
-  cluster.place();
+t.test(
+  'explain shows the reservation, and advises a priority only if other tasks wait',
+  async (t) => {
+    const cluster = new Cluster();
+    const advice = (id: string) =>
+      /quorate update.*/.exec(explainTask(cluster, id).unblock.join())?.[0];
+    cluster.register('n');
+    cluster.submit('running');
+    cluster.place();
 
-  cluster.apply(
-    submit('large', { resources: { slots: 4 }, priority: 5, queue: 'big' }),
-    submit('small'),
-  );
-  cluster.place();
+    cluster.apply(
+      submit('large', { resources: { slots: 4 }, priority: 5, queue: 'big' }),
+      submit('small'),
+    );
+    cluster.place();
 
-  t.ok(explainTask(cluster, 'large').facts.includes('Node n is reserved for it.'));
-  t.match(explainTask(cluster, 'small').nodes, [
-    { fits: false, reasons: [{ detail: /for task large/ }] },
-  ]);
-  t.notMatch(
-    JSON.stringify(explainTask(cluster, 'small', { canSee: (name) => name === 'work' })),
-    /large|big/,
-  );
-  t.same([advice('large'), advice('small')], [undefined, 'priority 6.']);
+    t.ok(explainTask(cluster, 'large').facts.includes('Node n is reserved for it.'));
+    t.match(explainTask(cluster, 'small').nodes, [
+      { fits: false, reasons: [{ detail: /for task large/ }] },
+    ]);
+    t.notMatch(
+      JSON.stringify(explainTask(cluster, 'small', { canSee: (name) => name === 'work' })),
+      /large|big/,
+    );
+    t.equal(advice('small'), 'quorate update small --priority N.');
 
-  // No priority is higher than 1000, so there is none to advise.
-  for (const id of ['a', 'b']) cluster.submit(id, { resources: { slots: 4 }, priority: 1000 });
-  cluster.place();
-  t.same([advice('a'), advice('b'), explainTask(cluster, 'b').position], [undefined, undefined, 2]);
-});
+    cluster.apply({ type: 'cancel', taskId: taskId('small'), reason: '' });
+    t.equal(advice('large'), undefined);
+  },
+);

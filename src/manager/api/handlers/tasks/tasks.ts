@@ -166,13 +166,6 @@ function explainTask(replica: Replica, task: Task, caller: CallContext['caller']
     return { count: started, meanMs: meanWaitMs, maxMs: maxWaitMs };
   };
 
-  const describeFormerWorkers = (handler: string): string => {
-    const last = leadership?.handlerHistory.last(handler, leadership.time.nowMs());
-    if (last == null) return '';
-    const withoutSeconds = formatTime(toDate(replica, last.untilMs)).slice(0, 16);
-    return `${last.workers} had it until ${withoutSeconds} UTC`;
-  };
-
   return explain(state, task, {
     nowMs: replica.clusterMs(),
     scheduler: leadership?.placement.scheduler ?? null,
@@ -180,7 +173,6 @@ function explainTask(replica: Replica, task: Task, caller: CallContext['caller']
     canSee: (queue) => inScope(scopeOf(caller), queue),
     listUnusedSignals: (receiver) =>
       listUnusedSignals({ state, lookup: replica.finished }, receiver),
-    describeFormerWorkers,
     time: (at) => `${formatTime(toDate(replica, at))} UTC`,
   });
 }

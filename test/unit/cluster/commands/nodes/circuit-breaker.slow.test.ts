@@ -504,10 +504,10 @@ t.test('nodes, queues and explanations say that a node is slowed, while it is', 
   const context = createCauseContext(state, null, fleet.at);
   const queue = queueView(context, 'work');
   t.match(queue, { backlog: 20, pendingReasons: { capacity: 0, nodeSlowed: 20 } });
-  t.equal(findBottleneck(context, queue, null)?.code, 'nodeSlowed');
+  t.equal(findBottleneck(context, queue)?.code, 'nodeSlowed');
   t.match(
     formatExplanation(explain(state, state.tasks.get(taskId('t40')) as Task)),
-    /^t40 .*\(nodeSlowed\)\nPending. Node n0 has room, but is slowed/,
+    /^t40 .*\(nodeSlowed\)\nPending. Node n0 has room, but the node is slowed/,
   );
 
   fleet.run(30_000);

@@ -46,7 +46,7 @@ class Backlog extends Cluster {
     const { pendingReason, summary } = explain(this.state, task, { scheduler });
     const counts = Object.entries(view.pendingReasons).filter(([, count]) => count > 0);
     return {
-      verdict: [pendingReason, counts.join(' '), findBottleneck(context, view, null)?.detail],
+      verdict: [pendingReason, counts.join(' '), findBottleneck(context, view)?.detail],
       summary,
     };
   }

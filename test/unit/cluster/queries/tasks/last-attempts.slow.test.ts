@@ -128,7 +128,7 @@ t.test('an alert and the explanation name the node, while tasks wait', async (t)
     t.same(listTrouble(toAlertQuery(state, ['other'])), []);
     t.match(explain(state, state.tasks.get(taskId('t20')) as Task), {
       pendingReason: 'nodeSlowed',
-      summary: /Node n0 has room, but fails most such tasks/,
+      summary: /Node n0 has room, but the node fails most such tasks/,
     });
 
     t.same(listTrouble(toAlertQuery(fleet.run(HOUR).state, EVERYTHING)), []);

@@ -150,7 +150,7 @@ t.test('the overview splits the pending tasks, and names late and paused queues'
       text: 'Queue mail is full with 3 pending tasks, so new tasks are rejected.',
       about: 'queues/mail',
     },
-    { text: 'Queue reports is paused by ann, and 5 tasks are waiting.', about: 'queues/reports' },
+    { text: 'Queue reports is paused, and 5 tasks are waiting.', about: 'queues/reports' },
   ]);
   t.equal(alerts.length, 3);
 
@@ -202,7 +202,7 @@ t.test('figures ignore retention, agree with each other, and survive a failover'
     meanMs: recent?.meanWaitMs,
     maxMs: recent?.maxWaitMs,
   });
-  t.equal(bottleneck?.detail, 'paused by ann');
+  t.equal(bottleneck?.detail, 'paused');
 
   for (const range of ['15m', '1h', '6h', '24h']) {
     const history = await call(sim.leader, 'getThroughput', { query: { queue: 'kept', range } });
@@ -210,12 +210,6 @@ t.test('figures ignore retention, agree with each other, and survive a failover'
   }
   const other = await call(sim.leader, 'getThroughput', { query: { queue: 'other' } });
   t.equal(sum(other.succeeded), 0);
-
-  // Somebody without a name pauses the queue again.
-  await call(sim.leader, 'resume', { body: { queue: 'kept' } });
-  await sim.elapse(10);
-  await call(sim.leader, 'pause', { body: { queue: 'kept' } });
-  t.equal((await view('kept')).bottleneck?.detail, 'paused', 'not by the actor of an older pause');
 });
 
 t.test('all alerts are in one list, worst first, also without a leader', async (t) => {
@@ -470,42 +464,11 @@ t.test('the groups of a queue show who waits, and for which tasks', async (t) =>
   const { alerts } = await call(sim.leader, 'getAlerts', {});
   t.match(
     alerts.find(({ code }) => code === 'queueLate')?.text,
-    /Group "stuck" and 1 other group are held back/,
+    / See the groups that are held back.*: quorate queues hook --groups$/,
   );
 
   await set('hook', { ordered: true });
   t.match(await list({ group: 'stuck' }), [{ bottleneck: { code: 'ordered', taskId: 'stuck-0' } }]);
-});
-
-t.test('the alert of a late ordered queue says whether its blocking tasks fail', async (t) => {
-  const { sim, call, set, end } = await open({
-    slots: 9,
-    managers: 1,
-    timing: { leaseMs: 600_000 },
-  });
-  await set('hook', { ordered: true });
-  const groups = ['a', 'b', 'c'];
-  for (const group of groups)
-    for (const at of [0, 1]) {
-      const task = { id: `${group}-${at}`, queue: 'hook', group, backoff: { delay: '1h' } };
-      await sim.wait(sim.submit(sim.leader, task));
-    }
-  await sim.elapse(32_000);
-
-  // Fail the first task of one group after the other, and note the alert's sentence about failures.
-  const sentences = [];
-  for (const group of groups) {
-    await end(`${group}-0`, 'failed');
-    const { alerts } = await call(sim.leader, 'getAlerts', {});
-    const { text = 'no alert' } = alerts.find(({ code }) => code === 'queueLate') ?? {};
-    sentences.push(/no alert|\w[^.]* failing/.exec(text)?.[0]);
-  }
-
-  t.same(sentences, [
-    undefined,
-    'Most of the tasks that block the others are failing',
-    'The tasks that block the others are failing',
-  ]);
 });
 
 slow.test('a list of many groups lets other work run, and finds the one at the end', async (t) => {

@@ -1,5 +1,8 @@
 import type { TLSSocket } from 'node:tls';
-import { parseCertificateSubject } from '../../protocol/certificate-subject.ts';
+import {
+  type CertificateSubject,
+  parseCertificateSubject,
+} from '../../protocol/certificate-subject.ts';
 import type { Clock } from '../../shared/clock.ts';
 import { formatValidityError, isTimeError } from '../keys/certificate-time.ts';
 import type { RejectionCode } from './handshake.ts';
@@ -46,6 +49,12 @@ export function checkCertificate(
   if (isExpectedManager) return null;
   return [
     'certificateUntrusted',
-    `its certificate is not that of the manager with the server id ${serverId} in cluster ${clusterId}`,
+    `its certificate belongs to ${describeHolder(holder)}, not to the manager with the server id ${serverId}`,
   ];
+}
+
+function describeHolder(holder: CertificateSubject | null): string {
+  if (holder === null) return 'no manager';
+  const kind = holder.kind === 'manager' ? 'the manager with the server id' : holder.kind;
+  return `${kind} ${holder.name} of cluster ${holder.clusterId}`;
 }

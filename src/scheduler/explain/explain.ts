@@ -18,6 +18,7 @@ import { describeUnusedSignals } from '../../model/steps/history.ts';
 import type { Task } from '../../model/task.ts';
 import { isJob } from '../../model/tasks/kind.ts';
 import { formatPreemptor, MAX_PREEMPTIONS } from '../../model/tasks/preemption.ts';
+import { pluralize } from '../../model/text/counts.ts';
 import { formatDuration } from '../../model/text/durations.ts';
 import type { Explanation } from '../../protocol/schemas/explanation.ts';
 import { listReservedAgainst, listReservedCapacity } from '../capacity/reserved-capacity.ts';
@@ -36,7 +37,6 @@ import { createCauseContext } from './pending-reason.ts';
 import { summarizePending } from './pending-summary.ts';
 import { summarizeState } from './state-summary.ts';
 import { judgeNodes, MAX_LISTED_NODES } from './verdicts.ts';
-import { countOf } from './wording.ts';
 
 type ReservationView = NonNullable<Explanation['reservation']>;
 
@@ -179,7 +179,7 @@ function describePreemption({ id, status }: Task, { scheduler, canSee }: Explain
     const preemptor = formatPreemptor(canSee(by.queue) ? by : null);
     const immunity = times >= MAX_PREEMPTIONS ? ' The task will not be preempted again.' : '';
     facts.push(
-      `It was preempted ${countOf(times, 'time')}, most recently for ${preemptor}.${immunity}`,
+      `It was preempted ${pluralize(times, 'time')}, most recently for ${preemptor}.${immunity}`,
     );
   }
 
@@ -221,7 +221,7 @@ function describeStanding(
   }
   if (recentWaits !== null)
     facts.push(
-      `Waiting time of the last ${countOf(recentWaits.count, 'start')} in its queue: mean ${formatDuration(recentWaits.meanMs)}, longest ${formatDuration(recentWaits.maxMs)}.`,
+      `Waiting time of the last ${pluralize(recentWaits.count, 'start')} in its queue: mean ${formatDuration(recentWaits.meanMs)}, longest ${formatDuration(recentWaits.maxMs)}.`,
     );
   return facts;
 }

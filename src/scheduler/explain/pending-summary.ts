@@ -15,6 +15,7 @@ import { queueOf, schedulingQueueOf } from '../../model/queue.ts';
 import { isScheduleKey } from '../../model/schedule.ts';
 import { handlerOf, type Task } from '../../model/task.ts';
 import { getShownLimit } from '../../model/tasks/attempts.ts';
+import { pluralize } from '../../model/text/counts.ts';
 import { shell } from '../../model/text/shell.ts';
 import type { ExplainContext } from './context.ts';
 import { formatDevices } from './filters.ts';
@@ -27,7 +28,7 @@ import {
   MAX_LISTED_NODES,
   type Verdict,
 } from './verdicts.ts';
-import { countOf, formatReason, formatSecrets } from './wording.ts';
+import { formatReason, formatSecrets } from './wording.ts';
 
 /** The obstacles of a node that has room, and will take the task later. */
 const PASSING_OBSTACLES = ['rolloutInProgress', 'nodeSlowed', 'handlerBusy'] as const;
@@ -65,7 +66,7 @@ function formatAttempts(task: Task): string {
   const last = attempts.at(-1);
   return last === undefined
     ? ''
-    : ` after ${countOf(attempt, 'attempt')} of ${getShownLimit(task)}: the last outcome was ${last.outcome}${formatReason(last.reason)}`;
+    : ` after ${pluralize(attempt, 'attempt')} of ${getShownLimit(task)}: the last outcome was ${last.outcome}${formatReason(last.reason)}`;
 }
 
 /** Describes a wait for a time, for a unique key, or for the end of a pause. */
@@ -96,17 +97,12 @@ function describeWaits(state: ClusterState, task: TaskEntry, { time }: ExplainCo
       `Queue ${limiter?.name}, whose limits its queue shares, is paused since ${time(limiterPausedAt)}, so the task cannot start.`,
     );
 
-  const groupPausedAt = task.lane?.group.pausedAt ?? null;
-  if (groupPausedAt !== null)
+  for (const group of [task.lane?.group, task.lane?.group.limiter]) {
+    if (group?.pausedAt == null) continue;
     sentences.push(
-      `Its ${describeGroup(task)} is paused since ${time(groupPausedAt)}, so the task cannot start.`,
+      `Its ${describeGroup(task)} is paused in queue ${group.queue.name} since ${time(group.pausedAt)}, so the task cannot start.`,
     );
-
-  const sharedPausedAt = task.lane?.group.limiter?.pausedAt ?? null;
-  if (sharedPausedAt !== null)
-    sentences.push(
-      `Its ${describeGroup(task)} is paused in queue ${limiter?.name} since ${time(sharedPausedAt)}, so the task cannot start.`,
-    );
+  }
   return sentences;
 }
 
@@ -187,7 +183,7 @@ function describeBestNodes(
   { scheduler }: ExplainContext,
 ): string {
   const free = verdicts.filter(fitsNow).length;
-  if (free > 0) return `${countOf(free, 'node')} of ${verdicts.length} could run it now.`;
+  if (free > 0) return `${pluralize(free, 'node')} of ${verdicts.length} could run it now.`;
 
   for (const code of PASSING_OBSTACLES) {
     const found = verdicts.find(hasOnly(code));
@@ -197,9 +193,9 @@ function describeBestNodes(
 
   const busy = verdicts.filter(isOnlyBusy).length;
   if (busy > 0)
-    return `${countOf(busy, 'node')} of ${verdicts.length} could run it when other tasks end; none has free capacity now.`;
+    return `${pluralize(busy, 'node')} of ${verdicts.length} could run it when other tasks end; none has free capacity now.`;
 
   if (scheduler?.firstWriters.waiting.has(task.schedulingClass))
     return 'Its volume does not exist yet. When it is the turn of this task, the volume will be created on a node that has room.';
-  return `None of ${countOf(verdicts.length, 'node')} can run it.`;
+  return `None of ${pluralize(verdicts.length, 'node')} can run it.`;
 }

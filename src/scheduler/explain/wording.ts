@@ -2,9 +2,6 @@
 
 import { summarizeError } from '../../model/tasks/error-text.ts';
 
-export const countOf = (count: number, noun: string): string =>
-  `${count} ${noun}${count === 1 ? '' : 's'}`;
-
 /** ` (the reason)`, or nothing if there is no reason. */
 export const formatReason = (reason: string | null | undefined): string =>
   reason ? ` (${summarizeError(reason)})` : '';

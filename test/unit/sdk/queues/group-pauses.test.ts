@@ -55,7 +55,7 @@ t.test('a paused group starts nothing, while its running task and the others go 
   });
   t.match(await client.explain('held'), {
     pendingReason: 'paused',
-    summary: /Its group acme is paused since 2030-01-01/,
+    summary: /Its group acme is paused in queue \S+ since 2030-01-01/,
     unblock: ['Let the tasks of its group start again: quorate queues resume export --group acme'],
   });
 

@@ -1,15 +1,22 @@
 /**
- * Writes a wheel of pure Python, without Python: a ZIP file with the metadata of PEP 427.
- * The same files always give the same bytes, so a lock file can pin its hash.
+ * Writes a wheel of pure Python, without Python: a ZIP file (PKWARE's APPNOTE.TXT, 4.3) with the
+ * metadata of PEP 427. The same files always give the same bytes, so a lock file can pin its hash.
  */
 import { createHash } from 'node:crypto';
-import { createZipArchiveSync, ZipEntry } from 'node:zlib';
+import { crc32 } from 'node:zlib';
 import { flattenPackageName } from '../shared/package-name.ts';
 
 /** Texts by their paths. */
 type Files = Readonly<Record<string, string>>;
 
 const TAG = 'py3-none-any';
+const ZIP_VERSION = 20;
+const MADE_ON_UNIX = 3 << 8;
+const JANUARY_1_1980 = 0x21;
+const FILE_MODE = 0o100644;
+const FILE_HEADER_SIGNATURE = 0x04034b50;
+const DIRECTORY_HEADER_SIGNATURE = 0x02014b50;
+const END_SIGNATURE = 0x06054b50;
 
 /** The fields of the table `project` in pyproject.toml, which pip also reads to install the folder. */
 interface PythonProject {
@@ -86,14 +93,44 @@ const formatHeaders = (headers: Record<string, string | readonly string[]>): str
     .flatMap(([name, values]) => [values].flat().map((value) => `${name}: ${value}\n`))
     .join('');
 
+function littleEndian(size: number, values: readonly number[]): Buffer {
+  const bytes = Buffer.alloc(size * values.length);
+  for (const [index, value] of values.entries()) bytes.writeUIntLE(value, size * index, size);
+  return bytes;
+}
+
+const u16 = (...values: number[]): Buffer => littleEndian(2, values);
+const u32 = (...values: number[]): Buffer => littleEndian(4, values);
+
 /**
  * Writes a ZIP file without compression, because compressed output differs between zlib releases.
  */
 function zip(files: Files): Buffer {
-  // ZIP stores a local time, so this date gives the same bytes in every time zone.
-  const options = { method: 'store', modified: new Date(1980, 0, 1) } as const;
-  const entries = Object.entries(files).map(([path, text]) =>
-    ZipEntry.createSync(path, Buffer.from(text), options),
-  );
-  return Buffer.concat([...createZipArchiveSync(entries)]);
+  const entries: Buffer[] = [];
+  const directory: Buffer[] = [];
+  let offset = 0;
+  for (const [path, text] of Object.entries(files)) {
+    const [name, data] = [Buffer.from(path), Buffer.from(text)];
+    const header = Buffer.concat([
+      // No flags, no compression, and midnight.
+      u16(ZIP_VERSION, 0, 0, 0, JANUARY_1_1980),
+      // The compressed size equals the original size.
+      u32(crc32(data), data.length, data.length),
+      // No extra field follows the name.
+      u16(name.length, 0),
+    ]);
+
+    const entry = Buffer.concat([u32(FILE_HEADER_SIGNATURE), header, name, data]);
+    entries.push(entry);
+    directory.push(u32(DIRECTORY_HEADER_SIGNATURE), u16(MADE_ON_UNIX | ZIP_VERSION), header);
+    // No comment, the first disk, and no attributes but the mode.
+    directory.push(u16(0, 0, 0, 0, FILE_MODE), u32(offset), name);
+    offset += entry.length;
+  }
+
+  const list = Buffer.concat(directory);
+  const count = entries.length;
+  // The end record says where the directory is. Its zeros are disk numbers and an empty comment.
+  const end = [u32(END_SIGNATURE), u16(0, 0, count, count), u32(list.length, offset), u16(0)];
+  return Buffer.concat([...entries, list, ...end]);
 }

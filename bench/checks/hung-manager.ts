@@ -66,7 +66,7 @@ from quorate.client import QuorateClient, QuorateError
 client = QuorateClient()
 def wait(id):
     try:
-        ended_at = client.wait_for(id).value
+        ended_at = client.wait(id).value
         return time.time() * 1000 - ended_at
     except QuorateError:
         return None

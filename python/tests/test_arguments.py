@@ -38,7 +38,7 @@ class ArgumentTests(unittest.TestCase):
     def setUp(self):
         self.bodies = []
 
-        def exchange(_, url, call):
+        def exchange(_, url, call, copy):
             self.bodies.append(call.body)
             return 403, json.dumps({"code": "permissionDenied", "detail": "no"}).encode()
 

@@ -259,9 +259,8 @@ class ClientTests(unittest.TestCase):
             QuorateClient("127.0.0.1:1", "", request_timeout=0.01).wait_for("t", 60)
         self.assertEqual([caught.exception.code, caught.exception.task_id], ["noLeader", "t"])
 
-    @mock.patch("quorate.client._waits._POLL_SECONDS", 0.01)
-    @mock.patch("quorate.client._managers._FIRST_TRY_SECONDS", 0.5)
-    def test_a_silent_request_of_the_waits_is_repeated(self):
+    @mock.patch("quorate.client._managers._FIRST_TRY_SECONDS", 600)
+    def test_a_silent_request_of_the_waits_is_copied(self):
         created, finished = (
             (200, {"set": "s", "results": each}) for each in ([], [{"key": 0, "task": FINISHED}])
         )
@@ -327,7 +326,8 @@ class ClientTests(unittest.TestCase):
             (200, stream_page("1")),
             (200, stream_page("2", ["a", 2], task=FINISHED)),
         )
-        *chunks, end = QuorateClient(address, "").stream("t")
+        # With two addresses, the client sends no copies of a slow poll.
+        *chunks, end = QuorateClient([address, address], "").stream("t")
         self.assertEqual([[chunk.value for chunk in chunks], end.task.value], [[1, 2], 7])
         self.assertEqual(bodies[2]["add"], [{"key": 1, "taskId": "t", "streamCursor": "1"}])
 

@@ -23,7 +23,7 @@ class FakeManager:
         patch.start()
         test.addCleanup(patch.stop)
 
-    def _exchange(self, url, call):
+    def _exchange(self, url, call, copy):
         body = json.loads(call.body)
         # A real manager would hold a poll that adds no wait. Here the client repeats that poll at once.
         if call.route != "pollWaits" or body["add"]:

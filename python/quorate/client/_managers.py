@@ -24,8 +24,8 @@ import socket
 import ssl
 import time
 from collections.abc import Callable
-from contextlib import suppress
-from dataclasses import dataclass, field
+from contextlib import nullcontext, suppress
+from dataclasses import dataclass, field, replace
 from http.client import HTTPException
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode, urlsplit
@@ -34,6 +34,7 @@ from .._errors import QuorateError
 from .._json import encode_json
 from ._connections import Connections
 from ._local_tokens import find_local_headers
+from ._overlap import Copy, Overlap
 from ._payloads import with_payloads
 
 ROUTES = {
@@ -198,6 +199,9 @@ class Managers:
         self._busy_until = 0.0
         self.has_had_contact = False
         """Whether a manager has ever responded, even with an error."""
+        self.may_be_balanced = len(urls) == 1
+        """Whether the address may be that of a load balancer in front of several managers."""
+        self._overlap = Overlap()
         self._retry_window: float | None = None
         self._term = _UNKNOWN_TERM
 
@@ -356,6 +360,20 @@ class Managers:
             )
 
     def _try(self, url: str, call: _Call) -> Any:
+        # Behind a load balancer, a silent poll is sent again while it is still open (_overlap.py).
+        needs_copies = call.route == "pollWaits" and self.may_be_balanced
+        if not needs_copies:
+            return self._try_once(url, call)
+
+        # The request that creates a wait set is answered at once, even if it asks to wait.
+        held_until = call.waits_until if "set" in json.loads(call.body or "{}") else None
+        return self._overlap.call(
+            lambda copy: self._try_once(url, replace(call), copy),
+            held_until,
+            is_wanted=lambda: self.connections.close.alive and time.monotonic() < call.deadline,
+        )
+
+    def _try_once(self, url: str, call: _Call, copy: Copy | None = None) -> Any:
         self._check_retry_window(url, call)
         if call.needs_term and self._term == _UNKNOWN_TERM:
             # If a proxy forbids this question, the write learns the term from its own refusal.
@@ -363,7 +381,7 @@ class Managers:
                 self._ask_for_leader(url, call)
 
         unanswered_before = call.unanswered_since
-        status, text = self._exchange(url, call)
+        status, text = self._exchange(url, call, copy)
 
         try:
             body = json.loads(text)
@@ -397,7 +415,7 @@ class Managers:
             headers["x-quorate-term"] = str(self._term)
         return headers
 
-    def _exchange(self, url: str, call: _Call) -> tuple[int, bytes]:
+    def _exchange(self, url: str, call: _Call, copy: Copy | None) -> tuple[int, bytes]:
         """Sends one HTTP request, and returns the status and the body of the response."""
         try:
             connection = self.connections.take(url, call.limit(call.try_seconds / 2))
@@ -428,16 +446,17 @@ class Managers:
         call.unanswered_since = call.unanswered_since or sent_at
         try:
             connection.sock.settimeout(call.limit(seconds))
-            try:
-                connection.request(method, target, call.body, headers)
-            except (BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):
-                # A server can refuse a large body and close, before it has read all of it. With TLS,
-                # this thread's next call would get the same error on any connection that is open already.
-                self.connections.close_idle(url, unused_since=time.monotonic())
-            with connection.getresponse() as response:
-                if response.getheader("x-quorate-busy") == "1":
-                    self._busy_until = time.monotonic() + _BUSY_SECONDS
-                return response.status, response.read()
+            with nullcontext() if copy is None else copy.using(connection.sock):
+                try:
+                    connection.request(method, target, call.body, headers)
+                except (BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):
+                    # A server can refuse a large body and close, before it has read all of it. With TLS,
+                    # this thread's next call would get the same error on any connection that is open already.
+                    self.connections.close_idle(url, unused_since=time.monotonic())
+                with connection.getresponse() as response:
+                    if response.getheader("x-quorate-busy") == "1":
+                        self._busy_until = time.monotonic() + _BUSY_SECONDS
+                    return response.status, response.read()
         except BaseException as error:
             connection.close()
             # A proxy may have silently forgotten this connection, and the other idle ones with it. A

@@ -31,6 +31,8 @@ from ._tasks import Task, to_task
 
 # Short, because a frozen manager is noticed only after the end of a poll.
 _POLL_SECONDS = 3.0
+# With one address, _overlap.py notices a frozen manager while the poll is open.
+_BALANCED_POLL_SECONDS = 10.0
 _OUTAGE_CODES = ("noLeader", "overloaded")
 _MAX_KEYS_PER_REQUEST = 1000
 _MAX_READERS = 16
@@ -160,6 +162,7 @@ class Waits(ABC, Generic[_Result]):
         return isinstance(error, QuorateError) and error.code in _OUTAGE_CODES
 
     def _poll(self) -> None:
+        seconds = _BALANCED_POLL_SECONDS if self._managers.may_be_balanced else _POLL_SECONDS
         while True:
             with self._lock:
                 if not self._in_set:
@@ -170,7 +173,9 @@ class Waits(ABC, Generic[_Result]):
                 self._start_adder()
 
             try:
-                response = self._managers.call("pollWaits", body=request, wait=_POLL_SECONDS)
+                # The first request only creates the set, and a long wait would delay its timeout.
+                wait = seconds if "set" in request else _POLL_SECONDS
+                response = self._managers.call("pollWaits", body=request, wait=wait)
                 with self._lock:
                     self._set_id = response["set"]
                     self._on_results(response["results"])

@@ -6,7 +6,8 @@
  * This is the client's side of that set (docs/decisions/code.md#shared-waits). At most two requests
  * are open: the *poll*, which returns results, and an *update*, which brings the waits that have
  * begun or were given up since the poll left. Each wait is sent once, unless the leader loses the
- * set.
+ * set. Behind a load balancer, overlapping-polls.ts sends copies of a request that may have reached
+ * a hung manager.
  */
 import { fromProblem, type Problem } from '../../protocol/errors.ts';
 import { MAX_ADDED_WAITS, MAX_REMOVED_WAITS } from '../../protocol/routes/tasks.ts';
@@ -14,17 +15,18 @@ import type { TaskView } from '../../protocol/schemas/tasks.ts';
 import type { WaitRequest, WaitResult } from '../../protocol/schemas/waits.ts';
 import type { Caller } from '../caller.ts';
 import { toErrorCode } from '../errors.ts';
-import { execute } from '../transport/retry.ts';
+import { OverlappingTransport } from '../transport/overlapping-polls.ts';
+import { execute, type RetryContext } from '../transport/retry.ts';
 
 /** The length of a long poll. Proxies must allow 30 s of silence. */
 export const POLL_MS = 20_000;
-/**
- * A load balancer may pass the poll to a manager that hangs, which holds up every result. A healthy
- * poll is silent too, so only its timeout reveals that.
- */
-const BALANCED_POLL_MS = 5000;
 /** How long the client polls for each task separately after its wait set was rejected. */
 const UNAVAILABLE_MS = 60_000;
+/**
+ * If a poll is likely to be copied (overlapping-polls.ts) and there are more new waits than this,
+ * the waits are sent in an update instead, so that the copies stay small.
+ */
+const MAX_COPIED_WAITS = 10;
 
 /**
  * `refused` means that the caller must poll for this task separately. `expired` means that the
@@ -58,12 +60,15 @@ class RemoteSet {
   }
 
   /** The body of the next request. */
-  takeChanges() {
+  takeChanges(willBeCopied: boolean) {
     const add: WaitRequest[] = [];
-    for (const wait of this.added) {
-      this.added.delete(wait);
-      add.push(wait.request);
-      if (add.length === MAX_ADDED_WAITS) break;
+    const leavesWaitsToUpdate = willBeCopied && this.added.size > MAX_COPIED_WAITS;
+    if (!leavesWaitsToUpdate) {
+      for (const wait of this.added) {
+        this.added.delete(wait);
+        add.push(wait.request);
+        if (add.length === MAX_ADDED_WAITS) break;
+      }
     }
 
     // Send the newest removals first. Otherwise the poll would return the latest results again.
@@ -75,6 +80,7 @@ class RemoteSet {
 /** `Result` is a page of a stream if the waits have a `streamCursor`, and otherwise the task. */
 export class WaitSet<Result = TaskView> {
   readonly #caller: Caller;
+  readonly #context: RetryContext;
   readonly #pollMs: number;
   readonly #waits = new Map<number, Wait>();
   #remote = new RemoteSet([]);
@@ -91,6 +97,7 @@ export class WaitSet<Result = TaskView> {
   constructor(caller: Caller, pollMs = POLL_MS) {
     this.#caller = caller;
     this.#pollMs = pollMs;
+    this.#context = { ...caller.context, transport: new OverlappingTransport(caller.context) };
   }
 
   /** Resolves with the result when the wait is ready. Rejects as `getTask` does, or on an abort. */
@@ -168,19 +175,16 @@ export class WaitSet<Result = TaskView> {
   async #send(kind: RequestKind): Promise<void> {
     const remote = this.#remote;
     const nextKeyAtSend = this.#nextKey;
-    const { context } = this.#caller;
-    const wait = Math.min(
-      this.#pollMs,
-      context.managers.mayBeBalanced ? BALANCED_POLL_MS : POLL_MS,
-    );
-    const query = kind === 'poll' ? { wait } : {};
+    const query = kind === 'poll' ? { wait: this.#pollMs } : {};
+    const isLongPoll = kind === 'poll' && this.#pollMs > 0;
+    const willBeCopied = isLongPoll && remote.id !== null && this.#context.managers.mayBeBalanced;
     remote.open.add(kind);
 
     try {
       const result = await execute(
-        context,
+        this.#context,
         'pollWaits',
-        { params: {}, query, body: remote.takeChanges() },
+        { params: {}, query, body: remote.takeChanges(willBeCopied) },
         {
           attemptMs: this.#caller.limitsFor(query.wait).attemptMs,
           timeoutMs: this.#caller.limitsFor(this.#pollMs).timeoutMs,

@@ -83,8 +83,8 @@ interface Poll {
 /**
  * Waits for the end of tasks. Concurrent waits share one long poll (wait-set.ts). A wait polls its
  * task by itself if it is the only one, which saves a request, or if the managers refuse to share
- * it. Behind a load balancer even a lone wait uses the set, whose polls are short enough to get
- * past a hung manager soon.
+ * it. Behind a load balancer even a lone wait uses the set, because only the set's poll can get
+ * past a hung manager.
  *
  * When a poll runs out of time during an outage, the next poll follows. Reporting `noLeader` would
  * tell the caller of `run` that nothing has happened, and its retry would run the task twice.

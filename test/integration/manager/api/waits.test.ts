@@ -2,7 +2,8 @@
  * A wait set lets a client wait for many tasks with one long poll. These tests run the real client
  * through a simulated round-robin load balancer, against managers in virtual time.
  *
- * The client holds at most two requests: the poll, and an update that adds or removes waits.
+ * The client holds at most two requests: the poll, and an update that adds or removes waits. If a
+ * request may have reached a hung manager, the client sends a *copy* of it.
  *
  * `sim.wait(promise, ms)` advances virtual time until the promise settles, and fails after `ms`.
  */
@@ -311,7 +312,7 @@ for (const code of ['tokenInvalid', 'shuttingDown'] as const)
 for (const order of ['in turn', 'at random'])
   for (const waitsOneByOne of [false, true])
     t.test(
-      `a hung manager delays a result by a few short polls at most: ${order}, one by one: ${waitsOneByOne}`,
+      `a hung manager delays few results: ${order}, one by one: ${waitsOneByOne}`,
       async (t) => {
         const { sim, ids, client, proxy, balancer, cancel } = await open(31);
         const random = seededRandom(1);
@@ -330,14 +331,15 @@ for (const order of ['in turn', 'at random'])
         }
 
         delays.sort((a, b) => a - b);
-        // Each request that hangs costs ten seconds, and at random several can hang in a row.
-        t.ok(Number(delays[27]) < (order === 'in turn' ? 10_500 : 21_000), delays.join());
+        const medianMs = Number(delays[15]);
+        const p90Ms = Number(delays[27]);
+        t.ok(medianMs < 400 && p90Ms < 1500, delays.join());
         await sim.elapse(1);
-        t.equal(proxy.open, 0, 'no request stays open');
+        t.equal(proxy.open, 0, 'no copy stays open');
       },
     );
 
-t.test('a client behind a balancer sends few polls, whether results come or not', async (t) => {
+t.test('copies of a poll are rare, whether results come or not', async (t) => {
   const { sim, ids, client, proxy, balancer, cancel } = await open(61);
   void Promise.allSettled(ids.map((id) => client.waitFor(id)));
   /** Calls `act` once a second for a minute, and returns how many requests the client has sent. */
@@ -353,9 +355,9 @@ t.test('a client behind a balancer sends few polls, whether results come or not'
   balancer.isHung = () => proxy.turn % 3 === 0;
   const hung = await countRequests(async () => {});
 
-  // The busy minute needs one poll for each of its 60 results. The rest is the allowance for
-  // polls that expire.
-  t.ok(idle <= 15 && busy <= 60 + 2 && hung <= 24, `${[idle, busy, hung]}`);
+  // The busy minute needs one poll for each of its 60 results. The rest is the allowance for copies
+  // and for polls that expire.
+  t.ok(idle <= 15 && busy <= 60 + 17 && hung <= 24, `${[idle, busy, hung]}`);
 });
 
 t.test('a client uses single polls for as long as its wait sets are refused', async (t) => {
@@ -598,8 +600,7 @@ t.test('shared reads outlast a lost response, a hung manager and a failover', as
 
   const hungTurn = proxy.turn + 1;
   balancer.isHung = () => proxy.turn === hungTurn;
-  // As for any other call, a hung manager costs one `tryTimeout`.
-  t.same(await sim.wait(readIds(), 6000), ids);
+  t.same(await sim.wait(readIds(), 1000), ids);
 
   await sim.crash(sim.leader);
   t.same(await sim.wait(readIds(), 30_000), ids);

@@ -60,6 +60,8 @@ export type FolderEntries = AsyncIterable<FolderEntry> | Iterable<FolderEntry>;
 export interface FileStamp {
   readonly size: number;
   readonly mtime: Date;
+  /** Changes even if a tool such as `tar` or `cp -p` restores `mtime`. An archive does not have it. */
+  readonly ctimeMs?: number;
 }
 
 /** Replaces a time that is earlier, missing or invalid. Zip refuses files from before 1980. */
@@ -275,10 +277,10 @@ export async function unpackFolder(
       }
       if (owner) fchownSync(file, owner.uid, owner.gid);
       if (keepsTimes) futimesSync(file, mtime, mtime);
+      stamps.set(entry.path, { size: entry.size, mtime, ctimeMs: fstatSync(file).ctimeMs });
     } finally {
       closeSync(file);
     }
-    stamps.set(entry.path, { size: entry.size, mtime });
   }
 
   // Writing into a folder changes its time, so this comes last.

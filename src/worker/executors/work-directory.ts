@@ -19,7 +19,9 @@ export const MISSING_STDIN = `its archive has no file ${STDIN_ENTRY} for stdin`;
 export type SentStamps = ReadonlyMap<string, FileStamp>;
 
 /** Container engines, and some file systems, report a time as the second before or after it. */
-export function isUntouched(sent: FileStamp, { size, mtime }: FileStamp): boolean {
+export function isUntouched(sent: FileStamp, { size, mtime, ctimeMs }: FileStamp): boolean {
+  if (sent.ctimeMs !== undefined && sent.ctimeMs !== ctimeMs) return false;
+
   const precisionMs = mtime.getUTCMilliseconds() === 0 ? 1000 : 1;
   return sent.size === size && Math.abs(mtime.getTime() - sent.mtime.getTime()) < precisionMs;
 }

@@ -21,6 +21,7 @@ const sentFile = (path: string): FolderEntry => ({
 });
 const SENT: readonly FolderEntry[] = [
   ...['input.csv', 'rewritten.csv', 'sub/input.csv'].map(sentFile),
+  ...['kept/copied', 'kept/moved', 'kept/read', 'spare'].map(sentFile),
   { path: 'sub/latest', type: 'symlink', target: 'input.csv' },
 ];
 
@@ -34,7 +35,8 @@ execSync(
   cd runs; ln -s one latest; ln -s latest/model best; ln -s ../runs/./best also; cd ..
   mkdir -p nest/a/b/c; touch nest/a/b/x nest/a/b/c/x; ln -s a/b nest/short
   mkdir bad; cd bad; ln -s "$PWD/../runs/one" absolute; ln -s nowhere dangling; ln -s loop loop
-  ln -s ../odd/folder/../../runs/one detour; ln -s ../far/away partly; ln -s ../../runs outside`,
+  ln -s ../odd/folder/../../runs/one detour; ln -s ../far/away partly; ln -s ../../runs outside
+  cd ../kept; sleep 0.02; cp -p read copied; mv ../spare moved`,
   { cwd: path },
 );
 
@@ -82,6 +84,10 @@ t.test('what was sent is output only if the program has rewritten it', async (t)
   t.same(await collect(['*.csv']), ['copy.csv', 'rewritten.csv']);
   t.same(await collect(['.'], { cwd: join(path, 'sub') }), ['new']);
   t.match(await collect(['input.csv']), /no file that matches "input.csv"/);
+});
+
+t.test('a file that was replaced by one of the same size and time is output', async (t) => {
+  t.same(await collect(['kept']), ['kept/copied', 'kept/moved']);
 });
 
 t.test('each pattern must match a regular file of the program', async (t) => {

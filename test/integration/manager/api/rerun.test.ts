@@ -338,6 +338,10 @@ t.test('an edited copy has the request of its caller, and no dependencies', asyn
     argv: ['new'],
     env: { QUORATE_ARRAY_INPUT: 'b', QUORATE_ARRAY_INDEX: '1' },
   });
+
+  const env = { QUORATE_ARRAY_INPUT: 'repaired', QUORATE_ARRAY_SIZE: '8' };
+  const repaired = await edit('sweep:1', { run: { ...program('new'), env } });
+  t.match((await get(repaired.id)).run, { env: { ...env, QUORATE_ARRAY_INDEX: '1' } });
 });
 
 t.test("the element of an application's schedule needs that schedule too", async (t) => {

@@ -49,7 +49,7 @@ export async function rerunTask(
   const refusal = check.findRefusal(check.add(task, options));
   if (refusal !== null) throw new QuorateError(refusal.code, refusal.message);
 
-  const request = withOrigin(replica, task, edit ?? toRequest(replica, task));
+  const request = withOrigin(replica, task, edit);
   return submitOne(deps, { ...copyArchive(replica, task, copyId), ...request, id: copyId }, caller);
 }
 
@@ -70,10 +70,10 @@ function toRun(run: Run): object {
   return { type: run.type, ...what, ...copyRunOptions(run) };
 }
 
-/** Gives a request what the view of its task does not show. */
-function withOrigin(replica: Replica, task: Task, given: TaskRequest): TaskRequest {
+/** Returns the edited or unchanged request, with what the view of its task does not show. */
+function withOrigin(replica: Replica, task: Task, edit: TaskRequest | undefined): TaskRequest {
   const reader = { state: replica.state, lookup: replica.finished };
-  const request = { ...given };
+  const request = { ...(edit ?? toRequest(replica, task)) };
 
   // With `maxAttempts: 1`, a request that names `maxLostAttempts` gives up running at most once.
   const { maxLostAttempts, explicitMask } = task.options;
@@ -90,7 +90,11 @@ function withOrigin(replica: Replica, task: Task, given: TaskRequest): TaskReque
   if (getParent(task) === null) return request;
   const { run, ...member } = withParents({ run: request.run } as Assignment, task, getParent);
   if (run.type === 'handler') return request;
-  const env = { ...run.env, ...toMemberVariables(member) };
+
+  // An edit may repair the line or the index.
+  const edited = Object.entries((edit && 'env' in edit.run && edit.run.env) || {});
+  const repairs = Object.fromEntries(edited.filter(([name]) => name.startsWith('QUORATE_ARRAY_')));
+  const env = { ...run.env, ...toMemberVariables(member), ...repairs };
   return { ...request, run: { ...run, env } } as TaskRequest;
 }
 

@@ -251,6 +251,7 @@ class QuorateClient:
         incomplete, and need `allow_failed`. Raises QuorateError: taskNotFinished, permissionDenied,
         filesNotFound, filesUnavailable (the node is down), filesGone.
         """
+        require_booleans(allow_failed=allow_failed)
         return save_files(self._session.managers, id, directory, allow_failed)
 
     def list_tasks(self, *, limit: int | None = None, **filter: Unpack[TaskFilter]) -> list[Task]:

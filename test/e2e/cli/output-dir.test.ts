@@ -242,9 +242,37 @@ t.test('the files of a failure or a timeout need an explicit request', async (t)
   const program = `from quorate.client import QuorateClient as C
 try: C().save_files("red", "red-py")
 except Exception as error: print(error.code)
+try: C().save_files("red", "red-py", allow_failed="false")
+except TypeError: print("TypeError")
 print(C().save_files("red", "red-py", allow_failed=True))`;
   const { token } = await client.tokens.create({ name: 'root', role: 'admin' });
-  t.equal(await runPython(program, token), "filesNotFound\n['report']\n");
+  t.equal(await runPython(program, token), "filesNotFound\nTypeError\n['report']\n");
+});
+
+t.test('each client can rerun a failure after its rollback, if it says so', async (t) => {
+  const exec = (program: string) => ({ type: 'exec' as const, argv: [program] });
+  const unique = { key: 'order', onConflict: 'replace' } as const;
+  await client.submit({ id: 'ship', run: exec('false'), maxAttempts: 1, unique });
+  const dependsOn = [{ id: 'ship', on: 'ranAndFailed' as const }];
+  await client.submit({ id: 'refund', run: exec('true'), dependsOn });
+  await client.waitFor('refund');
+  // The failure is now outdated, so a copy takes the place of a retry.
+  await client.waitFor((await client.submit({ run: exec('true'), unique })).id);
+
+  t.match((await cluster.cli('rerun', 'ship')).stderr, /quorate rerun --after-rollback ship/);
+  t.match(await cluster.cli('rerun', 'ship', '--after-rollback', '--id', 'by-cli'), { code: 0 });
+  await client.waitFor('by-cli');
+
+  await t.rejects(client.rerun('ship'), { code: 'retryRejected' });
+  await client.waitFor((await client.rerun('ship', { afterRollback: true })).id);
+
+  const program = `from quorate.client import QuorateClient as C
+try: C().rerun("ship")
+except Exception as error: print(error.code)
+print(C().rerun("ship", id="by-python", after_rollback=True).id)`;
+  const { token } = await client.tokens.create({ name: 'operator', role: 'admin' });
+  t.equal(await runPython(program, token), 'retryRejected\nby-python\n');
+  await client.waitFor('by-python');
 });
 
 t.test('what a node has is missing while it is down, and for good once it is lost', async (t) => {

@@ -62,7 +62,7 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
     },
     {
       name: 'wait',
-      summary: 'follow a task, array or workflow to its end, and exit with its code',
+      summary: 'follow a task, array or workflow, and exit with its code',
       load: () => import('./commands/wait.ts'),
     },
     {

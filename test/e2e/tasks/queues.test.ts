@@ -127,7 +127,7 @@ t.test('resume names the paused queue whose limit still holds the tasks back', a
 
   t.match(await cluster.cli('queues', 'ses'), {
     stdout:
-      /^in use +0 of 1 running, 1 waiting$.*^SHARER .*^receipts +0 +0 +1 .*queue ses is paused$/ms,
+      /^in use +0 of 1 running, 1 waiting, with the tasks of its sharers$.*^SHARER .*^receipts +0 +0 +1 .*queue ses is paused$/ms,
   });
   const paused = await cluster.cli('queues', 'pause', 'ses', '--group', 'acme');
   t.match(paused, { code: 0, stdout: /^backlog +1$/m, stderr: '' });

@@ -14,6 +14,7 @@ import { packageName, packageRoot } from '../shared/package.ts';
 import { readPythonFiles, THREADS } from '../worker/shared/assets.ts';
 import { nameChunk, toJavaScript } from './chunk-names.ts';
 import { INSTALLED } from './packages.ts';
+import { plainExports } from './plain-exports.ts';
 
 process.chdir(packageRoot());
 const read = (path: string): string => readFileSync(path, 'utf8');
@@ -155,7 +156,7 @@ export async function bundle(options: BuildOptions): Promise<OutputChunk[]> {
     // The patterns match the files that this build writes separately: the threads and wide-text.
     external: [...INSTALLED, /\.js\.json$/, /wide-text\.cjs$/, /(age|s3)-thread\.\d.*\.cjs$/],
     makeAbsoluteExternalsRelative: false,
-    plugins: [forBundlers],
+    plugins: [forBundlers, plainExports],
     checks: { pluginTimings: false },
     transform: {
       target: 'node26',

@@ -191,7 +191,7 @@ export class QueueRecorder {
   /** The failing queues. The queue that has failed for longest comes first. PERF: O(queues). */
   listFailing(state: ClusterState, nowMs: ClusterTime): FailingQueue[] {
     const failing: FailingQueue[] = [];
-    for (const [name, _trend] of this.#trends) {
+    for (const name of this.#trends.keys()) {
       const since = this.findFailingSince(state, name, nowMs);
       if (since !== null) failing.push({ name, since });
     }

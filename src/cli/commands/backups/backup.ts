@@ -114,7 +114,7 @@ function rejectMistypedCommand(word: string, { force, dataDir }: Flags, self: Co
   const names = self.commands.flatMap((subcommand) => [subcommand.name(), ...subcommand.aliases()]);
   if (EXPECTED_COMMANDS.test(word) || nearest(word, names) !== null)
     throw new UsageError(
-      `unknown command '${word}'. Use one of: ${names.join(', ')}. To write a backup to a file with that name, write ${shell`./${word}`}`,
+      `unknown command '${word}'. Use one of: ${names.join(', ')}, or the separate command quorate restore. To write a backup to a file with that name, write ${shell`./${word}`}`,
     );
 }
 

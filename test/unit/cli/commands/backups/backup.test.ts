@@ -18,7 +18,9 @@ t.test('a mistyped command writes no file', async (t) => {
   for (const word of 'lsit List verfy stroe keys remove status help restore'.split(' '))
     t.match(
       await getError(word),
-      new RegExp(`^unknown command '${word}'. Use one of: .*list.* write \\./${word}$`),
+      new RegExp(
+        `^unknown command '${word}'. Use one of: .*list.* quorate restore\\..* write \\./${word}$`,
+      ),
     );
 
   const backup = (await program(['backup'])).commands.find(

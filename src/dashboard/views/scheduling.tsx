@@ -1,10 +1,13 @@
+import { useContext } from 'preact/hooks';
+import { inScope, toScope } from '../../model/access/scope.ts';
 import { getCondition } from '../../model/tasks/condition.ts';
 import type { Explanation } from '../../protocol/schemas/explanation.ts';
 import type { TaskView } from '../../protocol/schemas/tasks.ts';
-import { ErrorMessage, PageLink, Section, TaskLink } from '../components/common.tsx';
+import { Advice, ErrorMessage, PageLink, Section, TaskLink } from '../components/common.tsx';
 import { type Column, Table } from '../components/table.tsx';
 import { omitState } from '../conditions.ts';
 import { useQuery } from '../hooks.ts';
+import { CurrentCaller } from '../rights.ts';
 import { linkTo } from '../router.ts';
 import { toLocalTimes } from '../text.ts';
 import { describeWait } from './tasks/facts.ts';
@@ -23,9 +26,12 @@ const COLUMNS: Column<Explanation['nodes'][number]>[] = [
 /** Explains why a task waits: what is before it, and what is missing on each node. */
 export function Scheduling({ task }: { readonly task: TaskView }) {
   const { response, error } = useQuery('explainTask', { params: { id: task.id } }, POLL_MS);
+  const scope = toScope(useContext(CurrentCaller).scope);
   if (response === null) return <ErrorMessage error={error} />;
 
   const { summary, unblock, nodes, facts, limitedBy, waitsFor = [] } = response;
+  // A limited token may be unable to open the queue whose limit its own queue shares.
+  const queue = limitedBy !== undefined && inScope(scope, limitedBy) ? limitedBy : task.queue;
   const hasObstacles = nodes.some(({ fits }) => !fits);
   return (
     <Section title="Scheduling">
@@ -46,15 +52,13 @@ export function Scheduling({ task }: { readonly task: TaskView }) {
       ))}
       {unblock.map((advice) => (
         <p key={advice} class="help">
-          {toLocalTimes(advice)}
+          <Advice text={toLocalTimes(advice)} />
         </p>
       ))}
       {getCondition(task) === 'backlog' && (
         <p>
-          <a href={linkTo(['queues', limitedBy ?? task.queue], { group: task.group })}>
-            {limitedBy === undefined
-              ? 'Open its queue'
-              : `Open queue ${limitedBy}, which holds it back`}
+          <a href={linkTo(['queues', queue], { group: task.group })}>
+            {queue === task.queue ? 'Open its queue' : `Open queue ${queue}, which holds it back`}
           </a>
         </p>
       )}

@@ -13,4 +13,4 @@ export const adviseOnNode = (node: NodeStatus | undefined): string =>
     : 'bring the node back';
 
 /** Splits a sentence around the id of the node to undrain, so that the dashboard can link to it. */
-export const AROUND_NODE_TO_UNDRAIN = /^(.*?undrain node )(\S+?)(:? .*)$/is;
+export const AROUND_NODE_TO_UNDRAIN = /^(.*?undrain node )(\S+?)([.:]?(?: .*)?)$/is;

@@ -11,8 +11,10 @@ export const formatElementInput = ({ matrix = {}, input }: WorkflowTask): string
     .join(' ');
 
 /** What tells a member from its siblings, for a list. Empty if that is unknown. */
-export const formatMemberInput = (task: WorkflowTask): string =>
-  (formatElementInput(task) || (task.inputPreview ?? '')).slice(0, MAX_INPUT_CHARS);
+export function formatMemberInput(task: WorkflowTask): string {
+  const text = formatElementInput(task) || (task.inputPreview ?? '');
+  return text.length > MAX_INPUT_CHARS ? `${text.slice(0, MAX_INPUT_CHARS).toWellFormed()}…` : text;
+}
 
 /** A note for the state of a member, such as a refund that is skipped now, but has paid before. */
 export const formatEarlierRun = ({ beforeRetry }: WorkflowTask): string =>

@@ -224,7 +224,9 @@ export function findObstacle(
 
   const shortage = findFirst(SHORTAGE_CHECKS, toShortage(situation));
   const undrain = shortage && adviseOnDrains(state.nodes.values(), spec);
-  return undrain && !shortage.includes(undrain) ? `${shortage}. Or ${undrain}` : shortage;
+  return undrain && !shortage.includes(undrain)
+    ? `${shortage}. It would help to ${undrain}`
+    : shortage;
 }
 
 function findFirst<Facts>(checks: readonly ((facts: Facts) => string | null)[], facts: Facts) {

@@ -255,6 +255,42 @@ t.test('cures', LONG, async (t) => {
     t.match(await region(page, 'Cause').innerText(), /13 tasks have failed in all/);
   });
 
+  await t.test('a long input leaves room for the id, and is marked as cut', async (t) => {
+    const { client, open } = await startScene(t, browser);
+    const run = { type: 'exec' as const, argv: ['true'] };
+    await client.submit({ id: 'long', run, array: { inputs: ['x'.repeat(3000)] } });
+
+    const page = await open('/workflows/long');
+    await page.getByText(/^x{200}…$/).waitFor();
+    t.equal(await link(page, 'long:0').evaluate((id) => id.getClientRects().length), 1, 'lines');
+  });
+
+  await t.test('a task that waits for a draining node links to that node', async (t) => {
+    const { client, open } = await startScene(t, browser, { handlers: { call: () => null } });
+    const { id } = await waitFor('the node', async () => (await client.nodes.list())[0]);
+    await client.nodes.drain(id);
+    await client.submit({ id: 'late', run: handler('call') });
+
+    const page = await open('/tasks/late');
+    const advice = page.locator('.help', { hasText: 'Undrain node' });
+    t.equal(await link(advice, id).getAttribute('href'), `/nodes/${id}`);
+  });
+
+  await t.test('a limited token is not led to a queue that it cannot see', async (t) => {
+    const handlers = { call: () => null };
+    const { client, open } = await startScene(t, browser, { tokens: true, handlers });
+    const { token } = await client.tokens.create({ name: 'ann', role: 'read', queues: ['call'] });
+    await client.queues.upsert('api', { rateLimit: { max: 1, per: '1h' } });
+    await client.queues.upsert('call', { limitedBy: 'api' });
+    for (const id of ['first', 'second']) await client.submit({ id, run: handler('call') });
+    await client.waitFor('first');
+
+    const page = await open('/tasks/second');
+    await logIn(page, token);
+    await page.getByText(/shared limit .* of queue api/).waitFor();
+    t.equal(await link(page, 'Open its queue').getAttribute('href'), '/queues/call');
+  });
+
   await t.test('a saturated rate is shown as saturated', async (t) => {
     const { client, open } = await startScene(t, browser, { handlers: { call: () => null } });
     await client.queues.upsert('api', { rateLimit: { max: 2, per: '1s' } });

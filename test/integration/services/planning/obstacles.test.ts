@@ -97,8 +97,8 @@ t.test(
       [[4], program('v1'), /no node is ready: undrain node n1/],
       [[4], program('v1', PORT), /no node is ready: undrain node n1/],
       [[4], program('v1', EXCLUSIVE), /no node is ready: undrain node n1/],
-      [[4, 1], program('v1', slots(2)), /on n2, .*\. Or undrain node n1/],
-      [[4, 4], program('v1', PORT, replicas(2)), /\. Or undrain node n1/],
+      [[4, 1], program('v1', slots(2)), /on n2, .*\. It would help to undrain node n1/],
+      [[4, 4], program('v1', PORT, replicas(2)), /\. It would help to undrain node n1/],
       [[4], writer('v1'), /does not move: undrain node n1/],
     ] as const;
     for (const [sizes, definition, expected] of cases) {

@@ -173,7 +173,7 @@ t.test('a limited token cannot set containerLabels', async (t) => {
   await t.rejects(cluster.apply('q', { image: 'x', containerLabels }, team), denied);
   const task = { queue: 'q', run: { type: 'container', image: 'x', containerLabels } };
   await t.rejects(
-    cluster.call('upsertSchedule', { params: { id: 'q' }, body: { every: '1h', task } }, team),
+    cluster.call('upsertSchedule', { body: { id: 'q', every: '1h', task } }, team),
     denied,
   );
 

@@ -180,6 +180,7 @@ t.test(
     t.same(names.filter((name) => !usual.includes(name as string)).toSorted(), [
       'EMPTY',
       'PATH',
+      'PWD',
       'QUORATE_ATTEMPT',
       'QUORATE_EPOCH',
       'QUORATE_NODE_ID',

@@ -102,7 +102,7 @@ function admit(request: Admitted, done: HookHandlerDoneFunction): void {
  * A route outside the table, such as /metrics, declares the role that it needs (admin by default),
  * and denies scoped tokens. Anybody may learn that a path does not exist.
  */
-function getAccessRule({ is404, method, routeOptions }: FastifyRequest): AccessRule {
+export function getAccessRule({ is404, method, routeOptions }: FastifyRequest): AccessRule {
   const { name, need = 'admin' } = (routeOptions.config ?? {}) as {
     readonly name?: string;
     readonly need?: RequiredRole;

@@ -21,7 +21,13 @@ import type { UserCheck } from '../../shared/local-users.ts';
 import { LimitedLog } from '../../shared/log-limit.ts';
 import { reauthorizePeriodically } from '../access/reauthorize.ts';
 import type { LocalServerOptions } from '../local.ts';
-import { admitLocalUsers, admitRequests, getCaller, reauthorize } from './admission.ts';
+import {
+  admitLocalUsers,
+  admitRequests,
+  getAccessRule,
+  getCaller,
+  reauthorize,
+} from './admission.ts';
 import { AssignmentStreams } from './assignments.ts';
 import { registerBodies } from './bodies.ts';
 import { limitBodies } from './body-budget.ts';
@@ -255,9 +261,17 @@ function checkHost({ hostCheck }: HttpOptions, request: FastifyRequest): string 
   return hostCheck.check(host, origin);
 }
 
-/** Refuses before the call has any effect, because its response may have a payload in zstd. */
-function checkPayloadHeaders({ headers }: FastifyRequest): string | null {
+/**
+ * Refuses before the call has any effect, because its response may have a payload in zstd. An old
+ * client or worker must still get the leader and its certificates, or it would report an outage and
+ * keep trying, instead of showing that it is too old.
+ */
+function checkPayloadHeaders(request: FastifyRequest): string | null {
+  const { headers } = request;
   if (headers[PAYLOADS_HEADER] !== '1' || headers[ZSTD_HEADER] === '1') return null;
+
+  const { role } = getAccessRule(request);
+  if (role === 'anybody' || role === 'certificate') return null;
   return `this caller cannot read zstd: upgrade it to Quorate ${OLDEST_PEER_VERSION.release} or newer. Your own client must send ${ZSTD_HEADER}: 1 with ${PAYLOADS_HEADER}, or neither header`;
 }
 

@@ -157,6 +157,11 @@ t.test('a caller that decodes payloads but not zstd is refused, and changes noth
   t.match(await curl('/tasks/late-2', undefined, OLD_READER), refusal);
   t.match(await curl('/tasks', taskWith('refused', {}), OLD_READER), refusal);
   await t.rejects(client.getTask('refused'), { code: 'taskNotFound' });
+  t.same(
+    await curl('/leader', undefined, OLD_READER),
+    await curl('/leader'),
+    'it finds the leader',
+  );
 });
 
 t.test('a submit socket returns a result as it is stored', async (t) => {

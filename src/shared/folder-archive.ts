@@ -50,6 +50,8 @@ export type FolderEntry = { readonly path: string; readonly mtime?: Date } & (
       readonly type: 'file';
       readonly size: number;
       readonly isExecutable: boolean;
+      /** Added to the usual mode. */
+      readonly modeBits?: number;
       /** Valid until the next entry is requested. */
       readonly content: Uint8Array | AsyncIterable<Uint8Array>;
     }
@@ -62,6 +64,7 @@ export interface FileStamp {
   readonly mtime: Date;
   /** Changes even if a tool such as `tar` or `cp -p` restores `mtime`. An archive does not have it. */
   readonly ctimeMs?: number;
+  readonly sha256?: string;
 }
 
 /** Replaces a time that is earlier, missing or invalid. Zip refuses files from before 1980. */
@@ -188,8 +191,10 @@ function toTarEntry(entry: FolderEntry): NewEntry {
   return entry.type === 'symlink' ? { ...common, linkname: entry.target } : common;
 }
 
-const toMode = (entry: FolderEntry): number =>
-  entry.type === 'file' && !entry.isExecutable ? 0o644 : 0o755;
+function toMode(entry: FolderEntry): number {
+  if (entry.type !== 'file') return 0o755;
+  return (entry.isExecutable ? 0o755 : 0o644) | (entry.modeBits ?? 0);
+}
 
 /** Yields the entries of an archive that is not compressed, such as one from `tar -c .`. */
 export async function* readFolder(archive: Readable): AsyncGenerator<FolderEntry> {

@@ -16,7 +16,7 @@ import {
   getEntryTime,
   staysInside,
 } from '../../shared/folder-archive.ts';
-import { isUntouched, type SentStamps } from './work-directory.ts';
+import { hashContent, type SentStamps } from './work-directory.ts';
 
 const ANY_FOLDERS = '**';
 /** Linux gives up after as many links. */
@@ -46,6 +46,9 @@ function relate(pattern: readonly string[], names: readonly string[]): Relation 
   const deeper = relate(pattern, restOfNames);
   return deeper === 'none' ? here : deeper;
 }
+
+export const isCovered = (path: string, patterns: readonly string[]): boolean =>
+  patterns.some((pattern) => relate(splitPattern(pattern), path.split('/')) === 'covers');
 
 /** What has been sent to the working directory. */
 export interface Origin {
@@ -103,21 +106,20 @@ export class FileSelection {
     return this.#patterns.some((pattern) => relate(pattern.names, names) !== 'none');
   }
 
-  /** Whether a regular file is output. `stat` is called only if the answer depends on it. */
-  async selectFile(path: string, stat: () => Promise<FileStamp>) {
+  /** Whether a regular file is output. `isAsSent` is asked only about a path that was sent. */
+  async selectFile(path: string, isAsSent: (sent: FileStamp) => Promise<boolean>) {
+    if (this.#selected.has(path)) return true;
     const patterns = this.#findPatterns(path, 'covers');
-    if (patterns.length === 0 || (await this.#isAsSent(path, stat))) return false;
+    if (patterns.length === 0) return false;
+
+    const stamps = this.#origin.stamps ?? (await this.#listSent()).stamps;
+    const sent = stamps.get(posix.join(this.#origin.cwd, path));
+    if (sent !== undefined && (await isAsSent(sent))) return false;
 
     for (const { text } of patterns) this.#unmatched.delete(text);
     for (let place = path; !this.#selected.has(place); place = posix.dirname(place))
       this.#selected.add(place);
     return true;
-  }
-
-  async #isAsSent(path: string, stat: () => Promise<FileStamp>) {
-    const stamps = this.#origin.stamps ?? (await this.#listSent()).stamps;
-    const sent = stamps.get(posix.join(this.#origin.cwd, path));
-    return sent !== undefined && isUntouched(sent, await stat());
   }
 
   async noteLink(path: string, target: string): Promise<void> {
@@ -189,9 +191,10 @@ async function listSent(entries: FolderEntries) {
   const stamps = new Map<string, FileStamp>();
   const links = new Map<string, string>();
   for await (const entry of entries) {
-    if (entry.type === 'file')
-      stamps.set(entry.path, { size: entry.size, mtime: getEntryTime(entry) });
     if (entry.type === 'symlink') links.set(entry.path, entry.target);
+    if (entry.type !== 'file') continue;
+    const sha256 = await hashContent(entry.content);
+    stamps.set(entry.path, { size: entry.size, mtime: getEntryTime(entry), sha256 });
   }
   return { stamps, links };
 }

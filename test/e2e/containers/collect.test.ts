@@ -1,5 +1,6 @@
 /** Collecting files from containers. */
-import { readFileSync, writeFileSync } from 'node:fs';
+import { execFileSync } from 'node:child_process';
+import { mkdirSync, readFileSync, utimesSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { packFiles } from '../../../src/client/files/pack-files.ts';
 import { IMAGE, PrivateEngine } from '../../support/containers/private-engine.ts';
@@ -115,6 +116,39 @@ t.test(
       t.match(JSON.parse(readFileSync(join(results, '0/task.json'), 'utf8')), {
         files: { count: 1 },
       });
+    });
+
+    await t.test('a rewrite is noticed although it restores the size and the time', async (t) => {
+      const sent = temporary(t);
+      mkdirSync(join(sent, 'out'), { recursive: true });
+      const outputs = ['kept', 'unpacked', 'copied', 'edited', 'first', 'second'];
+      for (const path of ['input', ...outputs.map((name) => `out/${name}`)]) {
+        writeFileSync(join(sent, path), path === 'out/first' ? 'one' : 'old');
+        utimesSync(join(sent, path), 1_700_000_000, 1_700_000_000);
+      }
+      execFileSync('tar', ['--mode=664', '-cf', 'trial.tar', 'out/unpacked'], { cwd: sent });
+
+      const script = [
+        'tar -xf trial.tar',
+        'cp -p input out/copied',
+        'printf new > out/edited && touch -r input out/edited',
+        'cp -p out/first out/second',
+        'test "$(stat -c %a input)" = 644',
+      ].join('\n');
+      const archive = await packFiles('.', { cwd: sent });
+      const { id, result } = await submit(script, ['out'], {}, { archive });
+      t.equal(result?.exitCode, 0);
+
+      const paths = await client.saveFiles(id, join(folder, id));
+      t.same(
+        paths.sort().map((path) => [path, readFileSync(join(folder, id, path), 'utf8')]),
+        [
+          ['out/copied', 'old'],
+          ['out/edited', 'new'],
+          ['out/second', 'one'],
+          ['out/unpacked', 'old'],
+        ],
+      );
     });
   },
 );

@@ -19,6 +19,7 @@ import { configurePodman, findPodman, trustRegistry } from './podman.ts';
 const PROGRAMS = [
   'sh',
   'cat',
+  'cp',
   'env',
   'gzip',
   'head',
@@ -31,7 +32,9 @@ const PROGRAMS = [
   'seq',
   'sha256sum',
   'sleep',
+  'stat',
   'tail',
+  'tar',
   'touch',
 ];
 export const IMAGE = 'tiny:1';

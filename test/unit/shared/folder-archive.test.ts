@@ -63,7 +63,8 @@ t.test('a folder arrives with its links and executable bits', async (t) => {
     const script = join(target, 'run.sh');
     t.equal(statSync(script).mode & 0o100, 0o100);
     const selection = new FileSelection(['.'], { readSent: () => [], cwd: '', stamps: sent });
-    const isOutput = (path: string) => selection.selectFile(path, async () => statSync(script));
+    const isOutput = (path: string) =>
+      selection.selectFile(path, async (stamp) => isUntouched(stamp, statSync(script)));
     t.notOk(await isOutput('run.sh'));
     t.ok(await isOutput('copy.sh'), 'a copy with the same time is new');
     writeFileSync(script, 'echo');

@@ -5,12 +5,17 @@
 import { posix } from 'node:path';
 import { splitPattern } from '../../../model/options/collect.ts';
 import type { Assignment } from '../../../protocol/schemas/workers.ts';
-import type { FolderEntry } from '../../../shared/folder-archive.ts';
+import type { FileStamp, FolderEntry } from '../../../shared/folder-archive.ts';
 import { readEntries } from '../../../shared/tar.ts';
 import { collectFiles, getPatterns, mayHaveFiles } from '../collect.ts';
 import type { ExecutionOutcome, ExecutorHooks } from '../executor.ts';
 import { type FileSelection, hasWildcard } from '../file-selection.ts';
-import { CONTAINER_WORK_DIRECTORY } from '../work-directory.ts';
+import {
+  CONTAINER_WORK_DIRECTORY,
+  hashContent,
+  isUntouched,
+  SENT_MODE_BITS,
+} from '../work-directory.ts';
 import type { DockerClient } from './client.ts';
 import { DockerUnavailableError } from './engine/errors.ts';
 import { findDetourLink, whileCopying } from './mounts/detour.ts';
@@ -88,17 +93,26 @@ async function* selectEntries(
   const source = posix.join(cwd, ...base);
   // Each name in the archive begins with the last name of the source, if the source has one.
   const skipped = source === '/' ? 0 : 1;
-  const hardLinks: string[] = [];
+  const later: string[] = [];
 
   for await (const { header, content } of readEntries(await docker.archives.open(id, source))) {
     const { type, size, mode, mtime } = header;
     const path = [...base, ...splitPattern(header.name).slice(skipped)].join('/');
 
     if (type === 'file') {
-      if (await selection.selectFile(path, async () => ({ size, mtime })))
-        yield { path, type, size, isExecutable: (mode & 0o100) !== 0, content };
+      let wasRead = false;
+      const isAsSent = async (sent: FileStamp): Promise<boolean> => {
+        const hasSentMode = (mode & SENT_MODE_BITS) === SENT_MODE_BITS;
+        if (!hasSentMode || !isUntouched(sent, { size, mtime })) return false;
+        wasRead = true;
+        return (await hashContent(content)) === sent.sha256;
+      };
+      if (!(await selection.selectFile(path, isAsSent))) continue;
+
+      if (wasRead) later.push(path);
+      else yield { path, type, size, isExecutable: (mode & 0o100) !== 0, content };
     } else if (type === 'link') {
-      if (selection.covers(path)) hardLinks.push(path);
+      if (selection.covers(path)) later.push(path);
     } else if (type === 'symlink') {
       await selection.noteLink(path, header.linkname ?? '');
     } else if (type !== 'directory') {
@@ -106,9 +120,9 @@ async function* selectEntries(
     }
   }
 
-  // An archive has a file's content only under the first of its names. The other names are fetched
+  // An archive has a file's content only once, and under the first of its names. The rest is fetched
   // afterwards, because the engine locks the container while it sends an archive.
-  for (const path of hardLinks) {
+  for (const path of later) {
     // Podman takes a path for a pattern, and would send another file.
     if (/[*?[\\]/.test(path) && (await docker.isPodman())) selection.noteIrregular(path);
     else yield* selectEntries(container, path.split('/'), selection);

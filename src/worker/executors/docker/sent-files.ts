@@ -11,7 +11,8 @@ import {
   packFolder,
   withParents,
 } from '../../../shared/folder-archive.ts';
-import { CONTAINER_WORK_DIRECTORY, MISSING_STDIN } from '../work-directory.ts';
+import { isCovered } from '../file-selection.ts';
+import { CONTAINER_WORK_DIRECTORY, MISSING_STDIN, SENT_MODE_BITS } from '../work-directory.ts';
 import type { DockerClient } from './client.ts';
 import { findUser } from './results-archive.ts';
 
@@ -33,18 +34,21 @@ export async function putWorkDirectory(
   async function* listEntries(): AsyncGenerator<FolderEntry> {
     yield { path: top, type: 'directory', mtime: new Date(clock.wallMs()) };
     for await (const entry of withParents(sent)) {
-      const isStdin = entry.path === STDIN_ENTRY && hasSentStdin(run);
-      if (!isStdin) yield { ...entry, path: `${top}/${entry.path}` };
+      if (entry.path === STDIN_ENTRY && hasSentStdin(run)) continue;
+
+      const path = `${top}/${entry.path}`;
+      const mayBeCollected = entry.type === 'file' && isCovered(entry.path, run.collect ?? []);
+      yield mayBeCollected ? { ...entry, path, modeBits: SENT_MODE_BITS } : { ...entry, path };
 
       const untilOldMs = getEntryTime(entry).getTime() + MIN_AGE_MS - clock.wallMs();
-      if (entry.type === 'file' && untilOldMs <= MAX_WAIT_MS) waitMs = Math.max(waitMs, untilOldMs);
+      if (mayBeCollected && untilOldMs <= MAX_WAIT_MS) waitMs = Math.max(waitMs, untilOldMs);
     }
   }
 
   const archive = await packFolder(listEntries(), await findUser(docker, id));
   // The engine's request would report a bad archive as an outage of the engine, if at all.
   await Promise.all([finished(archive), docker.archives.extractUntil(id, archive, '/', signal)]);
-  if (run.collect?.length) await pause(clock, waitMs, signal);
+  if (waitMs > 0) await pause(clock, waitMs, signal);
 }
 
 /**

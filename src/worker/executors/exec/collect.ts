@@ -5,6 +5,7 @@ import { type FolderEntry, readFile } from '../../../shared/folder-archive.ts';
 import { collectFiles } from '../collect.ts';
 import type { ExecutionOutcome, ExecutorHooks } from '../executor.ts';
 import type { FileSelection } from '../file-selection.ts';
+import { isUntouched } from '../work-directory.ts';
 import type { AttemptPlan } from './attempt.ts';
 import type { WorkDirectory } from './program.ts';
 
@@ -39,7 +40,9 @@ async function* readOutput(
       if (entry.isDirectory()) {
         if (selection.mayHaveOutput(path)) yield* readFolder(path);
       } else if (entry.isFile()) {
-        if (await selection.selectFile(path, () => lstat(source)))
+        if (
+          await selection.selectFile(path, async (sent) => isUntouched(sent, await lstat(source)))
+        )
           yield* readFile(source, path, uid);
       } else if (entry.isSymbolicLink()) {
         await selection.noteLink(path, await readlink(source));

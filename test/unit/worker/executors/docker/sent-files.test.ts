@@ -26,7 +26,7 @@ async function measureDelay(agesMs: number[], collect: string[]): Promise<number
   };
   const file = { type: 'file', size: 0, isExecutable: false, content: Buffer.alloc(0) } as const;
   const sent = agesMs.map(
-    (ms): FolderEntry => ({ ...file, path: `${ms}`, mtime: new Date(NOW - ms) }),
+    (ms): FolderEntry => ({ ...file, path: `out/${ms}`, mtime: new Date(NOW - ms) }),
   );
 
   await putWorkDirectory(
@@ -43,5 +43,6 @@ t.test('a container that collects starts when a rewrite would show in whole seco
   t.equal(await measureDelay([60_000, 300, 900], ['out']), 1700);
   t.equal(await measureDelay([60_000], ['out']), 0);
   t.equal(await measureDelay([300], []), 0, 'nothing is collected');
+  t.equal(await measureDelay([300], ['other']), 0, 'the fresh file is not collected');
   t.equal(await measureDelay([-3_600_000, 300], ['out']), 1700, 'a file from the future');
 });

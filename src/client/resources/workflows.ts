@@ -1,3 +1,4 @@
+import { fieldError } from '../../protocol/errors.ts';
 import type { QueryOf } from '../../protocol/http.ts';
 import type {
   SubmittedWorkflow,
@@ -40,6 +41,8 @@ export class WorkflowsApi<Work extends AnyWork = AnyWork> {
    * bodyTooLarge, and what `client.submit` throws.
    */
   async submit(workflow: WorkflowOf<Work> & { readonly id?: string }): Promise<SubmittedWorkflow> {
+    if (!Array.isArray(workflow.tasks ?? []))
+      throw fieldError(['tasks'], 'must be an array, in which each task has an id', 'workflow');
     return this.#intercept(expandDefinition(workflow), (prepared) =>
       this.#send(prepared as unknown as WorkflowRequest),
     );

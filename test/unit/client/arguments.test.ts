@@ -536,3 +536,12 @@ t.test('a copy has its own containers, and shares what cannot be copied', async 
   for (const [key, part] of Object.entries(shared))
     t.equal(Reflect.get(copy.shared, key), part, key);
 });
+
+t.test('a workflow whose tasks are an object is refused with a reason', async (t) => {
+  const client = new QuorateClient({ managers: ['127.0.0.1:1'] });
+  t.teardown(() => client.close());
+  await t.rejects(client.workflows.submit({ tasks: { build: { name: 'make' } } } as never), {
+    code: 'invalidRequest',
+    message: /tasks.*must be an array/,
+  });
+});

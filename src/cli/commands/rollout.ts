@@ -46,7 +46,7 @@ function describeProgress(service: ServiceSummary): string {
   if (state === 'removing') return 'it is being removed';
 
   const mayHaveOld = version > 1 || counts.healthy > counts.updated;
-  const others = mayHaveOld ? 'more are old, starting or stopping' : 'starting or stopping';
+  const others = mayHaveOld ? 'old, starting or stopping' : 'starting or stopping';
   const parts = [
     `${formatHealthy(counts.updated, counts.desired)} instances of version ${version} are healthy`,
     counts.total > counts.updated && `${counts.total - counts.updated} ${others}`,

@@ -5,10 +5,10 @@
  * Each group of rows has new clusters. This needs Linux, python3, openssl and redis-server.
  *
  *   node bench/width.ts [--base BUILD] [--groups bulk,logs] [--only PATTERN] [--rounds 3]
- *                       [--managers 3] [--scales 1] [--write]
+ *                       [--managers 3] [--scales 1] [--no-peers | --write]
  *
  * `--scales 1,3` measures the rows with their inputs at each of these sizes, and lists the rows
- * whose time grows faster than their input.
+ * whose time grows faster than their input. `--no-peers` leaves out the yardsticks.
  */
 import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
@@ -49,6 +49,7 @@ const { values } = parseArgs({
     rounds: { type: 'string', default: '3' },
     managers: { type: 'string', default: '3' },
     scales: { type: 'string', default: '1' },
+    'no-peers': { type: 'boolean', default: false },
     write: { type: 'boolean', default: false },
   },
 });
@@ -85,6 +86,7 @@ async function measureAll(scale: number): Promise<Summary[]> {
     rounds: Number(values.rounds),
     only: new RegExp(values.only),
     scale,
+    hasYardsticks: !values['no-peers'],
   };
 
   const all: Summary[] = [];

@@ -1,6 +1,7 @@
 /** Measures the rows of one group, with the builds and the yardsticks in a shuffled order. */
 import { treeCpuMs } from '../../test/support/cpu-time.ts';
 import { progress } from '../../test/support/report.ts';
+import { atRest } from '../../test/support/stolen.ts';
 import { shuffled } from '../../test/support/turns.ts';
 import { Bull, PEERS_FOLDER, writeProgram } from './bull.ts';
 import type { Group } from './group.ts';
@@ -20,6 +21,7 @@ export interface Plan {
   readonly rounds: number;
   readonly scale: number;
   readonly only: RegExp;
+  readonly hasYardsticks: boolean;
 }
 
 export interface MeasuredRow {
@@ -34,6 +36,8 @@ export interface MeasuredRow {
 async function sample(measure: Measure): Promise<Sample> {
   const taken: Sample[] = [];
   const time: Time = async (call, repeats = 1) => {
+    // The other build, or the preparation of this row, may still be writing.
+    await atRest();
     const [cpuBefore, began] = [treeCpuMs(process.pid), performance.now()];
     const result = await call();
     const ms = result instanceof OwnTime ? result.ms : performance.now() - began;
@@ -96,7 +100,7 @@ export async function measureGroup(group: Group, plan: Plan): Promise<MeasuredRo
       const sides = [
         async () => result.own.push(await sample(measure)),
         () => sampleBase(baseRows[at], result.base),
-        sampleYardstick,
+        ...(plan.hasYardsticks ? [sampleYardstick] : []),
       ];
       for (const takeSample of shuffled(sides)) await takeSample();
     }

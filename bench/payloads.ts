@@ -6,9 +6,11 @@
  *
  *   node bench/payloads.ts [--rounds 5] [--warm 1] [--warm-seconds 40] [--seconds 2] [--managers 3,1]
  *                          [--only TEXT,TEXT] [--no-tls] [--slow-syncs] [--base CLONE]
- *                          [--no-peers | --rabbitmq] [--profile FOLDER]
+ *                          [--no-peers | --rabbitmq] [--profile FOLDER] [--together]
  *
- * With `--rabbitmq`, three nodes of RabbitMQ take the place of BullMQ.
+ * With `--rabbitmq`, three nodes of RabbitMQ take the place of BullMQ. With `--together`, all systems
+ * have each window at the same time. Their rates then mean little, but a machine whose speed varies
+ * no longer blurs the ratios of their CPU times.
  */
 import { readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
@@ -50,6 +52,7 @@ const { values } = parseArgs({
     rabbitmq: { type: 'boolean', default: false },
     'no-tls': { type: 'boolean', default: false },
     'slow-syncs': { type: 'boolean', default: false },
+    together: { type: 'boolean', default: false },
     profile: { type: 'string' },
   },
 });
@@ -272,17 +275,18 @@ async function measureRates(systems: readonly System[]): Promise<void> {
     }),
   );
 
+  const groups = values.together ? [sides] : sides.map((side) => [side]);
   let turns = 0;
   for (const [name, window] of windows) {
-    for (const { side, round } of takeTurns(sides, rounds, warm)) {
-      const { system, load } = side;
-      progress(`${name}, round ${round}/${rounds}: ${system.name}`);
-      const figures = await measureWindow(system, load, name, {
-        ...window,
-        seconds,
-        tag: `turn${++turns}`,
+    for (const { side: group, round } of takeTurns(groups, rounds, warm)) {
+      const measured = group.map(async ({ system, load }) => {
+        progress(`${name}, round ${round}/${rounds}: ${system.name}`);
+        const tag = `turn${++turns}`;
+        const figures = await measureWindow(system, load, name, { ...window, seconds, tag });
+        if (round > 0)
+          for (const [row, value] of Object.entries(figures)) record(row, system, value);
       });
-      if (round > 0) for (const [row, value] of Object.entries(figures)) record(row, system, value);
+      await Promise.all(measured);
     }
   }
   await Promise.all(sides.map(({ load }) => load.end()));

@@ -6,7 +6,7 @@
  * `maxBytes`, and both respond with a *frame*: one line with the usual JSON, followed by the output.
  * Each of the two may ignore the wish and respond with a usual page.
  *
- * With usual pages, reading a large log takes 3.6 times as long (`logs` in bench/width.ts).
+ * With usual pages, reading a large log takes three times as long (`logs` in bench/width.ts).
  */
 
 /** The largest usual page. */

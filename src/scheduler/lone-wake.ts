@@ -9,7 +9,7 @@
  *
  * `assign` checks pauses, limits and room as usual. If it refuses the pair, the task simply waits.
  *
- * Without this path, a signal takes 14 % longer, and a short sleep 18 % (bench/restate.ts).
+ * Without this path, a signal takes 11 % longer, and a short sleep 18 % (bench/restate.ts).
  */
 
 import { nextWaitEndsAt } from '../cluster/queries/steps/due-waits.ts';

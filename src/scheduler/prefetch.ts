@@ -35,7 +35,7 @@
  * Rules: docs/guides/placement.md#prefetching. Reasons:
  * docs/decisions/tasks.md#prefetching.
  *
- * Without prefetching, a backlog on one slot takes almost four times as long (bench/lifecycle.ts).
+ * Without prefetching, a backlog on one slot takes five times as long (bench/lifecycle.ts).
  */
 
 import { isTooOldFor } from '../cluster/queries/nodes/avoidance.ts';

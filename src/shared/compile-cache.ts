@@ -2,7 +2,7 @@
  * Turns on Node's compile cache for the bundle in dist/lib, so that a process does not compile the
  * same code at every start (docs/decisions/code.md#the-compile-cache).
  *
- * Without it, a process with one test costs 24 % more CPU time (`testing` in bench/width.ts).
+ * Without it, a process with one test costs 39 % more CPU time (`testing` in bench/width.ts).
  */
 import { mkdirSync, statSync } from 'node:fs';
 import Module from 'node:module';

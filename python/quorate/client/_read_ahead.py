@@ -9,7 +9,7 @@ later wait whose task has succeeded in its snapshot is a *hit*, and needs no req
   another order, the wasted snapshots are at most a fixed multiple of the waits.
 - A snapshot is answered at once, so a loop that is left early leaves no wait behind.
 
-Without snapshots, such a loop takes five times as long (`results` in bench/width.ts).
+Without snapshots, such a loop takes almost four times as long (`results` in bench/width.ts).
 """
 
 from __future__ import annotations

@@ -8,6 +8,8 @@ Only one sender takes from the queue at a time. _submit_many.py finds a separate
 
 Requests can overtake each other, so the tasks of a group are in only one request at a time. Otherwise an
 ordered queue would run them in another order than that of the calls.
+
+Without batches, those submits take five times as long (`submit` in bench/width.ts).
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@
  * - Sharing only saves work. If the managers refuse it, or do not respond in time, each read makes
  *   its own request in the rest of its `requestTimeout`, and fails as that request does.
  *
- * Without sharing, reads from 64 callers take 4.5 times as long (`read` in bench/width.ts).
+ * Without sharing, reads from 64 callers cost 4.5 times the CPU time (`read` in bench/width.ts).
  */
 import { isId } from '../../model/ids.ts';
 import type { TaskView } from '../../protocol/schemas/tasks.ts';

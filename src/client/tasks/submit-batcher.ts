@@ -9,6 +9,8 @@
  *   at a time. The tasks of a group have the same *order key* (group-order.ts).
  * - A batch that has only calls of `run` may be sent as an *awaiting* request. The manager then
  *   holds its response briefly, to include the results of quick tasks, which saves a poll.
+ *
+ * Without batches, 5,000 submits at once take six times as long (`submit` in bench/width.ts).
  */
 
 import type { Compression } from '../../model/tasks/payload.ts';

@@ -6,6 +6,8 @@
  * of a series have in common is written once. The ids and inputs of all tasks follow the JSON:
  *
  *   [series, series, ...] TAB id TAB input TAB id TAB input ... TAB
+ *
+ * In the general form, a submit costs 22 % more CPU time, and a restart 11 % (bench/waiting.ts).
  */
 
 import type { Revision, TaskId } from '../../model/ids.ts';

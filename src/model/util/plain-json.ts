@@ -4,7 +4,7 @@
  * JSON functions carry such a value without any loss. So one quick walk lets a sender or a reader
  * skip the search for what JSON would change, in the value and in its text.
  *
- * Without this path, an input of floats costs 2.3 times the CPU time (bench/payloads.ts).
+ * Without this path, tasks with an input of floats take 1.8 times as long (bench/payloads.ts).
  */
 
 /** Any limit up to MAX_JSON_DEPTH will do, because a deeper value only takes the slow path. */

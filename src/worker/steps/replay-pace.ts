@@ -15,7 +15,7 @@
  * - Before the run skips a stored answer whose call has not been made, the handler gets all the
  *   turns that the bursts have saved. The handler may be reading a file on its way to that call.
  *
- * Without bursts, that chat needs ten times as long for a reply (`chats` in bench/streams.ts).
+ * Without bursts, that chat needs nine times as long for a reply (`chats` in bench/streams.ts).
  */
 import type { HistoryEntry } from '../../model/steps/history.ts';
 import type { Clock } from '../../shared/clock.ts';

@@ -18,7 +18,8 @@ interface CachedPage {
  * the cache, a handler that waits n times would fetch about n * n / 2 entries in its replays. Results
  * are kept as text, because their readers modify them while decoding them. Nobody modifies entries.
  *
- * Without the cache, children in turn cost 15 % more CPU time (bench/restate.ts).
+ * The cache matters if runs are too old to be kept (kept-runs.ts). Without it, 100 children in turn
+ * then take 1.8 times as long (bench/restate.ts, with both paths off).
  */
 export class ResultCache {
   /** Oldest first. */

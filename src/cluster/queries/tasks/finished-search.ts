@@ -14,6 +14,8 @@
  *   search uses no hashes, takes step 2 only if the whole pack is the caller's own, and looks only at
  *   the caller's own lines in step 3.
  *
+ * Without these steps, a search for a text takes 15 times as long (`read` in bench/width.ts).
+ *
  * PERF: records are searched as Latin-1 strings, which have one character for each byte. Making
  * such a string is a plain copy, and searching it needs no call into Node.js for each line.
  */

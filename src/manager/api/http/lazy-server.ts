@@ -4,8 +4,9 @@ import type { HttpServer } from './server.ts';
 
 /**
  * Listens on a local socket that no other process uses. The HTTP server is loaded only at the first
- * connection, because most embedded agents never get a connection. Resolves with a function that
- * closes the socket and the server.
+ * connection, because most embedded agents never get a connection. Otherwise an agent needs 37 %
+ * longer to start, and 15 % more memory (bench/embedded.ts). Resolves with a function that closes
+ * the socket and the server.
  */
 export async function serveOnDemand(
   path: string,

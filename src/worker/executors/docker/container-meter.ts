@@ -19,9 +19,9 @@ interface ContainerGroups {
 
 /**
  * Measures the CPU and memory of one running container. The engine's statistics come from the
- * container's control group, so this reads that group directly. Docker can take a second to answer
- * for each container, and Podman 20 ms. The engine is asked only if the worker cannot see the group,
- * for example because the worker runs in a container itself.
+ * container's control group, so this reads that group directly. Asking the engine costs about 20
+ * times the CPU time, and Docker takes a second (bench/meter.ts). The engine is asked only if the
+ * worker cannot see the group, for example because the worker runs in a container itself.
  */
 export class ContainerMeter {
   readonly #containers: Pick<ContainerCalls, 'inspect' | 'measure'>;

@@ -9,7 +9,7 @@ import { Supervisor } from './supervisor.ts';
 
 /**
  * How many idle supervisors are kept for the next programs. Each is a small process. Without them, a
- * short program costs three times the CPU time (the load `programs` of bench/compare.ts).
+ * short program takes three times as long (the load `programs` of bench/compare.ts).
  */
 const MAX_IDLE = 16;
 

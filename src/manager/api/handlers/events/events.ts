@@ -27,7 +27,7 @@ const toCursor = (replica: Replica, position: EventPosition): string =>
 export function eventHandlers({ replica, clock }: HandlersOptions) {
   /**
    * PERF: readers at the end of the log get the same events, so the lines are shared. Otherwise 20
-   * readers cost a third more CPU time (`read` in bench/width.ts).
+   * readers cost a tenth more CPU time (`read` in bench/width.ts).
    */
   const views = new WeakMap<Event, EventView>();
   const toView = (event: Event, caller: Caller | null, isShared: boolean): EventView => {

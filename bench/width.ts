@@ -25,6 +25,7 @@ import {
 } from '../test/support/report.ts';
 import { readVersions } from './support/versions.ts';
 import { bulk } from './width/groups/bulk.ts';
+import { files } from './width/groups/files.ts';
 import { logs } from './width/groups/logs.ts';
 import { operate } from './width/groups/operate.ts';
 import { read } from './width/groups/read.ts';
@@ -36,7 +37,19 @@ import { testing } from './width/groups/testing.ts';
 import { workflows } from './width/groups/workflows.ts';
 import { type MeasuredRow, measureGroup, type Sample } from './width/measure.ts';
 
-const GROUPS = { start, testing, submit, read, bulk, logs, results, workflows, settings, operate };
+const GROUPS = {
+  start,
+  testing,
+  submit,
+  read,
+  bulk,
+  logs,
+  results,
+  workflows,
+  files,
+  settings,
+  operate,
+};
 
 /** Single rounds differ by about a quarter, so a smaller excess says nothing. */
 const NOISE = 1.3;

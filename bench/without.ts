@@ -11,8 +11,8 @@ import { execFileSync } from 'node:child_process';
 import { cpSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
+import { FAST_PATHS } from '../test/support/fast-paths.ts';
 import { packageRoot } from '../test/support/package-root.ts';
-import { FAST_PATHS } from './support/fast-paths.ts';
 
 const { values, positionals } = parseArgs({
   options: { out: { type: 'string', default: '.out/without' } },

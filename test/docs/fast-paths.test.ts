@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { FAST_PATHS } from '../../bench/support/fast-paths.ts';
 import t from '../support/exact-tap.ts';
+import { FAST_PATHS } from '../support/fast-paths.ts';
 import { packageRoot } from '../support/package-root.ts';
 
 t.test('bench/without.ts finds each text that it replaces exactly once', async (t) => {

@@ -306,7 +306,7 @@ t.test('what a node has is missing while it is down, and for good once it is los
   for (const id of ['sweep', 'long'])
     t.match(await wait(id), {
       code: 74,
-      stderr: /is gone, because the cluster no longer has node w1/,
+      stderr: /from node w1, which the cluster no longer has.*the output is gone/,
     });
 
   const findArchive = (id: string) =>

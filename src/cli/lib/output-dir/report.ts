@@ -93,7 +93,7 @@ function describeProblem(
       return `output is missing, because there is no response from ${nodes}: '${wait}' fetches it later. If a disk is gone, ${rerun}`;
     case 'nodeDeleted':
       // A worker that is stopped removes its node too.
-      return `output is gone, because the cluster no longer has ${nodes}. Unless a worker returns with that name and disk, ${rerun}`;
+      return `output is missing from ${nodes}, which the cluster no longer has. If a worker returns with that name and disk, '${wait}' fetches it. Otherwise the output is gone: ${rerun}`;
     case 'gone':
       return `output is missing, because it has expired, or was lost or deleted: ${rerun}`;
     case 'blocked':
